@@ -6,13 +6,13 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 // A limit bans a key that exceeds it, and each ban counts as a strike; a block is a manual ban.
@@ -29,7 +29,7 @@ type banCluster struct {
 
 func withBanCluster(t *testing.T, test func(*testing.T, *banCluster)) {
 	t.Helper()
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		setup := clustertest.Setup{Config: func(c *cluster.Config) { c.Ring.Partitions = 64 }}
 		f := &banCluster{t: t, Cluster: clustertest.StartWith(t, setup, "a", "b", "c")}
 		f.Net.SetLatency(time.Millisecond)
@@ -169,7 +169,7 @@ func TestBanSurvivesCrash(t *testing.T) {
 	} {
 		for _, c := range []struct{ at, limit, killed string }{{"a", "sliding 2 per 1h", "b a c"}, {"b", "2/h", "b"}} {
 			t.Run(fmt.Sprint(name, c), func(t *testing.T) {
-				bubble.Test(t, func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
 					saved := startBudgetClusterWith(t, 32, 0, "a", "b", "c")
 					f := &banCluster{t: t, Cluster: saved.Cluster}
 					r := f.request(c.limit+" ban 1h", bucket.Sync)

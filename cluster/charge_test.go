@@ -5,16 +5,16 @@ import (
 	"errors"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 func TestChargeOverdrawsAtAnyNode(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a", "b", "c")
 		for _, name := range c.Names() {
 			key, l := c.KeyAt("b", name), limit(t, "1/s burst 10")
@@ -34,7 +34,7 @@ func TestChargeOverdrawsAtAnyNode(t *testing.T) {
 }
 
 func TestChargeSurvivesCancellationAndHolderLoss(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a", "b", "c")
 		l := limit(t, "quota 100")
 		left := func(when, key string, want int64) {
@@ -73,7 +73,7 @@ func TestChargeSurvivesCancellationAndHolderLoss(t *testing.T) {
 }
 
 func TestChargeWithIDIsIdempotent(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a", "b")
 		key, l := c.KeyAt("b", "key"), limit(t, "quota 100")
 		for _, name := range c.Names() {
@@ -92,7 +92,7 @@ func TestChargeWithIDIsIdempotent(t *testing.T) {
 
 // The charges of an outage need longer to arrive than the node needs to hand off its partitions.
 func TestLeaveDeliversPendingCharges(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.StartWith(t, clustertest.Setup{
 			Config: func(c *cluster.Config) { c.Transport = slowChargeTransport{c.Transport} },
 		}, "a", "b", "c")

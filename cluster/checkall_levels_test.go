@@ -2,16 +2,16 @@ package cluster_test
 
 import (
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 // The other limits' levels match Peek, wherever the keys are held.
 func TestDeniedCheckAllShowsLevels(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a", "b")
 		none := limit(t, "quota 1")
 		for _, at := range []string{"a", "b"} {

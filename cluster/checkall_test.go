@@ -8,13 +8,13 @@ import (
 	"slices"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 // An undecided check is rejected because no holder confirmed it in time, not because of its limit.
@@ -102,7 +102,7 @@ func (r *retryLoad) client(number, times int, seed uint64) {
 // runRetryLoad describes any difference between admitted and charged tokens, or returns "".
 func runRetryLoad(t *testing.T, seed uint64, change func(c *clustertest.Cluster, rng *rand.Rand)) (wrong string) {
 	t.Helper()
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		rng := rand.New(rand.NewPCG(seed, 99))
 		c := clustertest.Start(t, "a", "b", "c", "d")
 		c.Net.SetLatency(time.Duration(100+rng.IntN(900)) * time.Microsecond)
@@ -171,7 +171,7 @@ func TestCheckAllWithCancelingClients(t *testing.T) {
 }
 
 func TestUndecidedCheckAllIsRefundedAtSingleHolder(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a", "b", "c")
 		quota := limit(t, "quota 50")
 		var reqs []bucket.Request
@@ -198,7 +198,7 @@ func TestUndecidedCheckAllIsRefundedAtSingleHolder(t *testing.T) {
 // A canceled check costs nothing, and a retry with the same ID is charged once.
 func TestCheckAllCanceledAtSingleHolder(t *testing.T) {
 	for id, want := range map[string]int64{"": 50, "again": 40} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			c := clustertest.Start(t, "a", "b", "c")
 			quota := limit(t, "quota 50")
 			var reqs []bucket.Request

@@ -4,9 +4,9 @@ import (
 	"fmt"
 	"slices"
 	"testing"
+	"testing/synctest"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
 )
@@ -28,7 +28,7 @@ func TestCheckEachRetriesLikeCheck(t *testing.T) {
 		"silence":       func(*protocol.Ask) error { return protocol.ErrPeerSilent },
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				run := func(check func(n *Node, r bucket.Request) (bucket.Decision, error)) string {
 					n, s, r := scriptedNode(t, func(to ring.Member, a *protocol.Ask) error {
 						if to == "b" {

@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
@@ -16,7 +17,6 @@ import (
 	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 func checkEach(ctx context.Context, n *cluster.Node, reqs []bucket.Request) []*cluster.SingleCheck {
@@ -59,7 +59,7 @@ func anyRequest(rng *rand.Rand) bucket.Request {
 func TestCheckEachMatchesSequentialChecks(t *testing.T) {
 	testtier.Slow(t)
 	testtier.SkipUnderRace(t)
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		rng := rand.New(rand.NewPCG(1, 2))
 		one, other := clustertest.Start(t, "a", "b", "c"), clustertest.Start(t, "a", "b", "c")
 		paused := 0
@@ -94,7 +94,7 @@ func TestCheckEachMatchesSequentialChecks(t *testing.T) {
 }
 
 func TestCheckEachIsExactDuringHandoff(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a", "b", "c", "d")
 		c.Net.SetLatency(200 * time.Microsecond)
 		quota := bucket.Limit{Burst: 3000}
@@ -141,7 +141,7 @@ func TestCheckEachIsExactDuringHandoff(t *testing.T) {
 
 // OnLost or the heir decides the dead holder's keys as fast as in Check. Others are unaffected.
 func TestCheckEachHolderDies(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a", "b", "c")
 		var reqs []bucket.Request
 		for i := range 12 {
@@ -171,7 +171,7 @@ func TestCheckEachHolderDies(t *testing.T) {
 }
 
 func TestCheckEachDoesNotResendLateRequest(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a", "b")
 		r := bucket.Request{Key: c.KeyAt("b", "user"), Limit: bucket.Limit{Burst: 5}, Cost: 1, OnLost: bucket.Deny}
 		c.Net.SetLatency(400 * time.Millisecond)
@@ -189,7 +189,7 @@ func TestCheckEachDoesNotResendLateRequest(t *testing.T) {
 
 // Local requests are decided, and the others immediately get ctx's error.
 func TestCheckEachCanceled(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a", "b")
 		rate := limit(t, "5/h")
 		reqs := []bucket.Request{{Key: c.KeyAt("b", "there"), Limit: rate, Cost: 1}, {Key: c.KeyAt("a", "here"), Limit: rate, Cost: 1}}

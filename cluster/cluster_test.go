@@ -7,13 +7,13 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 // OnLost is a request's rule for an unreachable holder: allow, deny, or admit this node's share
@@ -50,7 +50,7 @@ func TestLargeClusterAdmitsExactQuota(t *testing.T) {
 }
 
 func testExactQuota(t *testing.T, size int) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, names(size)...)
 		quota := limit(t, "quota 100")
 		for _, key := range []string{"a", "b", "user:42", "10.0.0.1"} {
@@ -85,7 +85,7 @@ func spendConcurrently(t *testing.T, c *clustertest.Cluster, key string, l bucke
 
 func TestAllNodesUseSameHolder(t *testing.T) {
 	testtier.Slow(t)
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		defaultRing := func(c *cluster.Config) { c.Ring.Partitions = 0 }
 		c := clustertest.StartWith(t, clustertest.Setup{Config: defaultRing}, names(5)...)
 		for i := range 200 {
@@ -102,7 +102,7 @@ func TestAllNodesUseSameHolder(t *testing.T) {
 }
 
 func TestRateAdmitsBurstPlusRefill(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a", "b", "c")
 		l := limit(t, "50/s burst 20")
 		allowed := 0
@@ -117,7 +117,7 @@ func TestRateAdmitsBurstPlusRefill(t *testing.T) {
 }
 
 func TestCheckAllDeniedChargesNothing(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a", "b", "c")
 		c.Net.SetLatency(time.Millisecond)
 		ctx := context.Background()
@@ -150,7 +150,7 @@ func TestCheckAllDeniedChargesNothing(t *testing.T) {
 }
 
 func TestConcurrentCheckAllIsBoundByScarcestKey(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a", "b", "c")
 		ctx := context.Background()
 		scarce := c.KeyAt("b", "scarce")
@@ -186,7 +186,7 @@ func TestConcurrentCheckAllIsBoundByScarcestKey(t *testing.T) {
 }
 
 func TestIDChargedOnce(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a", "b", "c")
 		l := limit(t, "quota 10")
 		for i := range 9 {
@@ -204,7 +204,7 @@ func TestIDChargedOnce(t *testing.T) {
 
 // With a short deadline, OnLost decides the keys of an unresponsive holder, and no others.
 func TestOnLost(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a", "b", "c")
 		c.Spend(c.KeyAt("b", "warm"), limit(t, "10/s"), 3)
 		key := c.KeyAt("b", "key")
@@ -239,7 +239,7 @@ func TestOnLost(t *testing.T) {
 // While the holder is lost, bucket.Share admits at most the refill across all nodes, and no burst.
 func TestSharesAddUpToTheRefill(t *testing.T) {
 	testtier.SkipUnderRace(t)
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a", "b", "c")
 		key := c.KeyAt("b", "key")
 		l := limit(t, "300/s burst 1000")
@@ -263,7 +263,7 @@ func TestSharesAddUpToTheRefill(t *testing.T) {
 }
 
 func TestKilledHolderIsReplaced(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, names(5)...)
 		key := c.KeyAt("n03", "key")
 		c.Kill("n03")
@@ -281,7 +281,7 @@ func TestKilledHolderIsReplaced(t *testing.T) {
 }
 
 func TestWaitPacesOrFailsFast(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a", "b")
 		ctx := context.Background()
 		r := bucket.Request{Key: "k", Limit: limit(t, "10/s burst 1"), Cost: 1}
@@ -309,7 +309,7 @@ func TestWaitPacesOrFailsFast(t *testing.T) {
 }
 
 func TestResetRefillsFromAnyNode(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a", "b", "c")
 		l := limit(t, "quota 5")
 		for _, name := range c.Names() {
@@ -324,7 +324,7 @@ func TestResetRefillsFromAnyNode(t *testing.T) {
 }
 
 func TestInvalidRequestsFailWithoutCharge(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a", "b")
 		ok := limit(t, "10/s")
 		for _, at := range c.Names() {
@@ -357,7 +357,7 @@ func TestInvalidRequestsFailWithoutCharge(t *testing.T) {
 
 func TestReadyImpliesRingConverged(t *testing.T) {
 	testtier.Slow(t)
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, names(5)...)
 		for range 5 {
 			name := fmt.Sprintf("m%d", len(c.Names()))
@@ -374,7 +374,7 @@ func TestReadyImpliesRingConverged(t *testing.T) {
 }
 
 func TestSelfSeededNodeBootstraps(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		net := clustertest.NewNet(1)
 		host := net.Host()
 		tr, err := net.Transport(host + ":7946")

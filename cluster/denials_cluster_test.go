@@ -13,7 +13,6 @@ import (
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 // Status.Repeated counts cached denials served. internal/denials/planted_test.go checks that these
@@ -23,7 +22,7 @@ import (
 func TestAbuseCostsTheHolderNothing(t *testing.T) {
 	testtier.Slow(t)
 	for name, jitter := range map[string]time.Duration{"steady": 0, "jitter": 3 * time.Millisecond} {
-		t.Run(name, func(t *testing.T) { bubble.Test(t, func(t *testing.T) { abuse(t, jitter) }) })
+		t.Run(name, func(t *testing.T) { synctest.Test(t, func(t *testing.T) { abuse(t, jitter) }) })
 	}
 }
 
@@ -70,7 +69,7 @@ func abuse(t *testing.T, jitter time.Duration) {
 
 // wrongDenial runs random operations, and describes the first stale cached denial, or returns "".
 func wrongDenial(t *testing.T, seed uint64) (wrong string) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a", "b", "c")
 		rng := rand.New(rand.NewPCG(seed, 0))
 		key, full := c.KeyAt("b", "key"), c.KeyAt("c", "full")
@@ -146,7 +145,7 @@ func TestDenialNeverWrong(t *testing.T) {
 }
 
 func TestFailoverDropsCachedDenial(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a", "b", "c")
 		time.Sleep(2 * time.Second) // the initial full replication would include even an ephemeral bucket
 		r := bucket.Request{Key: c.KeyAt("b", "key"), Limit: limit(t, "quota 3"), Cost: 3, Durability: bucket.Ephemeral}
@@ -165,7 +164,7 @@ func TestFailoverDropsCachedDenial(t *testing.T) {
 
 // Two requests for one key exceed its limit together. That says nothing about either one alone.
 func TestDenialOfRepeatedKeyIsNotCached(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a", "b")
 		r := bucket.Request{Key: c.KeyAt("b", "key"), Limit: limit(t, "5/h"), Cost: 3}
 		if ds, err := c.Node("a").CheckAll(t.Context(), []bucket.Request{r, r}); err != nil || ds.Allowed() {

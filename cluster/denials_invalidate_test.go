@@ -4,13 +4,13 @@ import (
 	"context"
 	"fmt"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 func TestRefundDropsCachedDenialsEverywhere(t *testing.T) {
@@ -28,7 +28,7 @@ func TestRefundDropsCachedDenialsEverywhere(t *testing.T) {
 		"reset": func(n *cluster.Node, key string, _ bucket.Limit) error { return n.Reset(context.Background(), key) },
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				c, l := clustertest.Start(t, "a", "b", "c"), limit(t, "1/m burst 1")
 				c.Net.SetLatency(2 * time.Millisecond)
 				for i := range 10 {

@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/internal/timing"
 	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
@@ -30,7 +29,7 @@ func respondDenied(a *protocol.Ask, by ring.Member, wait time.Duration) error {
 
 // A denial is cached until RetryAfter, but only for requests that the holder could not allow.
 func TestDenialIsCached(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		n, s, r := scriptedNode(t, func(to ring.Member, a *protocol.Ask) error { return respondDenied(a, to, 100*time.Millisecond) })
 		r.Limit, r.Cost = bucket.Limit{Tokens: 10, Per: time.Second, Burst: 10}, 2
 		check := func(change func(*bucket.Request)) (d bucket.Decision, forwarded bool) {
@@ -84,7 +83,7 @@ func TestDenialIsCached(t *testing.T) {
 }
 
 func TestPermanentDenialExpiresFromCache(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		n, s, r := scriptedNode(t, func(to ring.Member, a *protocol.Ask) error { return respondDenied(a, to, bucket.Never) })
 		for range 2 {
 			if d, err := n.Check(t.Context(), r); err != nil || d.RetryAfter != bucket.Never {
@@ -105,7 +104,7 @@ func TestPermanentDenialExpiresFromCache(t *testing.T) {
 // One caller refreshes an expired denial. A new denial applies to all waiters; otherwise the next
 // one refreshes.
 func TestDenialRefreshIsSingleFlight(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var asked, tokens atomic.Int64
 		n, _, r := scriptedNode(t, func(to ring.Member, a *protocol.Ask) error {
 			asked.Add(1)
@@ -155,7 +154,7 @@ func TestDenialRefreshIsSingleFlight(t *testing.T) {
 }
 
 func TestAbandonedRefreshPassesToNextCaller(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		n, s, r := scriptedNode(t, func(to ring.Member, a *protocol.Ask) error { return respondDenied(a, to, 100*time.Millisecond) })
 		n.Check(t.Context(), r)
 		time.Sleep(100 * time.Millisecond)
@@ -183,7 +182,7 @@ func TestAbandonedRefreshPassesToNextCaller(t *testing.T) {
 }
 
 func TestWaitForRefreshTimesOut(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		n, s, r := scriptedNode(t, func(to ring.Member, a *protocol.Ask) error { return respondDenied(a, to, 100*time.Millisecond) })
 		n.Check(t.Context(), r)
 		time.Sleep(100 * time.Millisecond)
@@ -206,7 +205,7 @@ func TestWaitForRefreshTimesOut(t *testing.T) {
 }
 
 func TestInvalidationDropsCachedAndInFlightDenials(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var n *Node
 		forget := func(r bucket.Request) {
 			asks := []protocol.Ask{{Op: protocol.OpForget, Wait: time.Second, Checks: []protocol.Check{{Request: bucket.Request{Key: r.Key}}}}}
@@ -238,7 +237,7 @@ func TestInvalidationDropsCachedAndInFlightDenials(t *testing.T) {
 }
 
 func TestRefundInvalidatesOnlyDeniedKeys(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var notified []string
 		n, _, r := scriptedNode(t, func(to ring.Member, a *protocol.Ask) error {
 			if a.Op == protocol.OpForget {

@@ -2,18 +2,18 @@ package cluster_test
 
 import (
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 func TestIdleClusterDetectsFailedHost(t *testing.T) {
 	testtier.Slow(t)
 	for phase := time.Duration(0); phase < 10*time.Second; phase += 1230 * time.Millisecond {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			c := clustertest.Start(t, "a", "b", "c")
 			key, limit := c.KeyAt("c", "key"), bucket.Limit{Burst: 5}
 			c.Spend(key, limit, 3)

@@ -6,12 +6,12 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 // nodeLogs collects the logs of all nodes.
@@ -39,7 +39,7 @@ func TestFailoverIsLoggedOnce(t *testing.T) {
 	testtier.Slow(t)
 	for name, role := range map[string]cluster.Role{"holders": cluster.RoleHolder, "an elected gateway": cluster.RoleAuto} {
 		t.Run(name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				var logs nodeLogs
 				c := clustertest.StartWith(t, logs.setup(func(c *cluster.Config) {
 					c.Role = role
@@ -69,7 +69,7 @@ func TestFailoverIsLoggedOnce(t *testing.T) {
 
 func TestExitDuringHandoffIsLogged(t *testing.T) {
 	testtier.Slow(t)
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var logs nodeLogs
 		c := clustertest.StartWith(t, logs.setup(func(*cluster.Config) {}), "a", "b", "c")
 		c.Net.SetLatency(20 * time.Millisecond)

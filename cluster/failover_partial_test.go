@@ -5,13 +5,13 @@ import (
 	"slices"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 // OnLost does not apply to a healthy holder's key, even if the lost key is failing over to the same node.
@@ -19,7 +19,7 @@ func TestLostKeyDoesNotDegradeHealthyKey(t *testing.T) {
 	testtier.Slow(t)
 	for name, durability := range map[string]bucket.Durability{"async": bucket.Async, "sync": bucket.Sync} {
 		t.Run(name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) { checkDuringFailover(t, durability) })
+			synctest.Test(t, func(t *testing.T) { checkDuringFailover(t, durability) })
 		})
 	}
 }
@@ -66,7 +66,7 @@ func expectDenials(t *testing.T, n *cluster.Node, reqs []bucket.Request, lasts t
 
 func TestLostKeyDoesNotBlockHealthySettlement(t *testing.T) {
 	testtier.Slow(t)
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a", "b", "c", "d", "e")
 		healthy, lost, l := []string{"a", "b", "c"}, c.KeyAt("e", "lost"), limit(t, "quota 1000")
 		var callers sync.WaitGroup

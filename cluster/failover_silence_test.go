@@ -6,13 +6,13 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 // A host failover keeps its bound however long gossip takes. Here gossip never drops the holder,
@@ -20,7 +20,7 @@ import (
 func TestFailoverDoesNotWaitForGossip(t *testing.T) {
 	for _, caller := range []string{"a", "cut-off-gateway", "g1"} {
 		t.Run(caller, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				c := clustertest.StartWith(t, clustertest.Setup{Config: func(c *cluster.Config) {
 					if len(c.Name) > 1 {
 						c.Role = cluster.RoleGateway
@@ -63,7 +63,7 @@ func TestGatewaysFollowTheQuorum(t *testing.T) {
 	holders := []string{"a", "b", "c", "d", "e"}
 	for _, faults := range [][]string{{"c", "a", "c"}, {"ab", "e", "ab"}} { // neither a nor b is the other's heir
 		t.Run(strings.Join(faults, ","), func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				gateways := []string{"g1", "g2", "g3"}
 				c := clustertest.StartWith(t, clustertest.Setup{Config: func(c *cluster.Config) {
 					if len(c.Name) > 1 {

@@ -5,11 +5,11 @@ import (
 	"fmt"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/testtier"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 // A take is a charge at the holder. It can be rolled back for bucket.HoldFor.
@@ -20,7 +20,7 @@ func withBanClusterState(t *testing.T, hasState bool, test func(*testing.T, *ban
 		withBanCluster(t, test)
 		return
 	}
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := &banCluster{t: t, Cluster: startBudgetClusterWith(t, 32, 0, "a", "b", "c").Cluster}
 		f.Net.SetLatency(time.Millisecond)
 		test(t, f)

@@ -5,12 +5,12 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/internal/timing"
 )
 
@@ -27,7 +27,7 @@ func TestSuccessiveFailoversKeepLimit(t *testing.T) {
 	for _, text := range []string{"20/s burst 30", "1/s burst 6"} {
 		for _, between := range []time.Duration{0, 200 * time.Millisecond, time.Second} {
 			t.Run(fmt.Sprintf("%s, %v between", text, between), func(t *testing.T) {
-				bubble.Test(t, func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
 					l := limit(t, text)
 					refilled := float64(l.Tokens) * float64(confirmationDelay) / float64(l.Per)
 					if worst := loseSuccessiveHolders(t, l, between); worst > 0.001+refilled {

@@ -5,13 +5,13 @@ import (
 	"fmt"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 // Status.Wanted counts partitions assigned to a node but not yet held. Fence is how long a node
@@ -55,7 +55,7 @@ func TestQuickRestartWithSlowResponses(t *testing.T) {
 	testtier.Slow(t)
 	for _, down := range []time.Duration{0, 300 * time.Millisecond, time.Second} {
 		t.Run(down.String(), func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				longWait := func(c *cluster.Config) { c.PeerWait = time.Second }
 				c := clustertest.StartWith(t, clustertest.Setup{Config: longWait}, "c", "d", "a", "b")
 				stop := checkSteadily(t, 2*time.Millisecond, c.Node("c"), c.Node("d"))
@@ -81,7 +81,7 @@ func TestQuickRestartWithSlowResponses(t *testing.T) {
 
 func TestReadyWaitsWhileHandoffProgresses(t *testing.T) {
 	testtier.Slow(t)
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		slow := func(c *cluster.Config) { c.MoveRate, c.Ring.Partitions = 1<<20, 1<<15 } // 1,024 partitions a second
 		c := clustertest.StartWith(t, clustertest.Setup{Config: slow}, "a")
 		began := time.Now()
@@ -96,7 +96,7 @@ func TestReadyWaitsWhileHandoffProgresses(t *testing.T) {
 // With seven holders, most targets must fetch the lost partitions from an heir.
 func TestCrashOfOneInSeven(t *testing.T) {
 	testtier.Slow(t)
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, names(7)...)
 		c.Net.SetLatency(time.Millisecond)
 		var living []*cluster.Node
@@ -122,7 +122,7 @@ func TestCrashOfOneInSeven(t *testing.T) {
 func TestCrashAmongIdleHolders(t *testing.T) {
 	testtier.Slow(t)
 	for phase := time.Duration(0); phase < 250*time.Millisecond; phase += 50 * time.Millisecond {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			c := clustertest.Start(t, names(5)...)
 			c.Net.SetLatency(time.Millisecond)
 			r := bucket.Request{Key: c.KeyAt("n04", "key"), Limit: limit(t, "quota 10"), Cost: 1}
@@ -147,7 +147,7 @@ func TestSlowFailoverChargesOnce(t *testing.T) {
 		id    string
 	}{{0, ""}, {6 * time.Second, ""}, {12 * time.Second, "1"}} {
 		t.Run(tc.stall.String(), func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				longWait := func(c *cluster.Config) { c.HolderWait, c.Fence = 30*time.Second, 20*time.Second }
 				c := clustertest.StartWith(t, clustertest.Setup{Config: longWait}, "a", "b", "c")
 				time.Sleep(time.Second) // until the heir has all replicas

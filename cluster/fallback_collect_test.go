@@ -7,13 +7,13 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
 )
@@ -147,7 +147,7 @@ func TestNextHolderKnowsShares(t *testing.T) {
 		{"CheckAll", "60/s burst 300", viaCheckAll},
 	} {
 		t.Run(c.name+" "+c.limit, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				if worst := loseHolder(t, limit(t, c.limit), c.check, func(*cluster.Node) {}); worst > 1 {
 					t.Errorf("%.1f tokens were admitted beyond the limit", worst)
 				}
@@ -160,7 +160,7 @@ func TestNextHolderKnowsShares(t *testing.T) {
 func TestNextHolderTooEarly(t *testing.T) {
 	testtier.Slow(t)
 	testtier.SkipUnderRace(t)
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		if worst := loseHolder(t, limit(t, "60/s burst 300"), viaCheck, (*cluster.Node).PlantEarlyDecisions); worst < 10 {
 			t.Errorf("%.1f tokens were admitted beyond the limit, want at least 10", worst)
 		}
@@ -176,7 +176,7 @@ func TestHolderLossNeverExceedsQuota(t *testing.T) {
 	} {
 		for _, text := range []string{"window 50 per 1s", "quota 300"} {
 			t.Run(name+", "+text, func(t *testing.T) {
-				bubble.Test(t, func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
 					c, l := clustertest.Start(t, "a", "b", "c", "d", "e"), limit(t, text)
 					req := bucket.Request{Key: c.KeyAt("a", "k"), Limit: l, Cost: 1, Durability: bucket.Sync}
 					var (

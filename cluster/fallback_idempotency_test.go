@@ -5,12 +5,12 @@ import (
 	"fmt"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 // Under bucket.Share, a node that cannot reach a key's holder admits its share, an equal fraction
@@ -26,7 +26,7 @@ func TestShareIDChargedOnce(t *testing.T) {
 }
 
 func repeatIDs(t *testing.T, check checkFunc) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c, l := clustertest.Start(t, "a", "b", "c", "d", "e"), limit(t, "300/m burst 100")
 		key := c.KeyAt("a", "k")
 		// One check empties the bucket. A hundred would make the key hot, and a lease could keep some tokens.
@@ -74,7 +74,7 @@ func TestHolderIDRepeatedAtShares(t *testing.T) {
 		"the holder resumes": (*clustertest.Cluster).Thaw, "the holder dies": (*clustertest.Cluster).Kill,
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				c, l, began := clustertest.Start(t, "a", "b", "c", "d", "e"), limit(t, "200/s burst 20000"), time.Now()
 				r := bucket.Request{Key: c.KeyAt("a", "k"), Limit: l, Cost: 10_000, Durability: bucket.Sync}
 				take := func(node string) bucket.Decision {

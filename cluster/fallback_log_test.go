@@ -5,12 +5,12 @@ import (
 	"log/slog"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 // An undecided check is rejected because no holder confirmed it in time, not because of its limit.
@@ -36,7 +36,7 @@ func startLogged(t *testing.T) (c *clustertest.Cluster, lines func(text string) 
 
 // One line names all silent holders, and another marks the end.
 func TestShortOutageIsLogged(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c, lines := startLogged(t)
 		r := bucket.Request{Key: c.KeyAt("b", "k"), Limit: bucket.MustParseLimit("10/d"), Cost: 1, OnLost: bucket.Deny}
 		c.Freeze("b")
@@ -62,7 +62,7 @@ func TestShortOutageIsLogged(t *testing.T) {
 
 // The log counts all undecided requests in one line every 10 s at most, and names their silent holder.
 func TestUndecidedRequestsAreLogged(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c, lines := startLogged(t)
 		r := bucket.Request{Key: c.KeyAt("c", "k"), Limit: bucket.MustParseLimit("10/d"), Cost: 1, OnLost: bucket.Deny}
 		reject := func(times int) {

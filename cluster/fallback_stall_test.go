@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/internal/timing"
 	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
@@ -21,7 +20,7 @@ import (
 // After a stall, a holder collects charges only for limits under which bucket.Share may have
 // admitted requests.
 func TestStallDelaysOnlyFastLimits(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		n, r, collects := newTickedHolder(t)
 		hasAnnounced := true
 		time.Sleep(400 * time.Millisecond) // longer than an idle tick
@@ -43,7 +42,7 @@ func TestStallDelaysOnlyFastLimits(t *testing.T) {
 
 // In a busy process, requests run while the tick waits in the run queue.
 func TestLateTickDelaysOnlyFastLimits(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		n, r, _ := newTickedHolder(t)
 		time.Sleep(400 * time.Millisecond)
 		if !n.driver.IsLate(n.self.now()) {
@@ -65,7 +64,7 @@ func TestLateTickDelaysOnlyFastLimits(t *testing.T) {
 
 // Consecutive stalls count as one long stall, so its charges are collected before they can matter.
 func TestAlwaysLateHolderKeepsDeciding(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		n, r, collects := newTickedHolder(t)
 		r.Limit = limitOf(t, "100/m")
 		hasAnnounced := true

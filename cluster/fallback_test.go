@@ -4,13 +4,13 @@ import (
 	"context"
 	"fmt"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 // Without a holder, callers that honor RetryAfter get the node's share (equal fraction) of the rate.
@@ -18,7 +18,7 @@ func TestSharesForCallersWhoWait(t *testing.T) {
 	testtier.Slow(t)
 	testtier.SkipUnderRace(t)
 	for members, part := range map[int]int{2: 30, 3: 20} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			c := clustertest.Start(t, names(members)...)
 			n := c.Node("n00")
 			for _, name := range names(members)[1:] {
@@ -75,7 +75,7 @@ func TestSharesOfQuotas(t *testing.T) {
 	testtier.SkipUnderRace(t)
 	t.Parallel()
 	for members, want := range map[int]int{2: 60, 3: 60} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			c := clustertest.Start(t, names(members)...)
 			quota := limit(t, "quota 100")
 			for i := range 10 {
@@ -104,7 +104,7 @@ func TestSharesOfQuotas(t *testing.T) {
 }
 
 func TestIsolatingHolderAndHeirGrantsSecondBurst(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, names(5)...)
 		quota, cut := limit(t, "quota 10"), map[string]bool{"n00": true, "n01": true}
 		var lost, kept string
@@ -150,7 +150,7 @@ func TestIsolatingHolderAndHeirGrantsSecondBurst(t *testing.T) {
 }
 
 func TestForgetAfterEndsOutage(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		setup := clustertest.Setup{Config: func(c *cluster.Config) { c.ForgetAfter = time.Minute }}
 		c := clustertest.StartWith(t, setup, "a", "b")
 		r := bucket.Request{Key: "k", Limit: limit(t, "10/s"), Cost: 1}

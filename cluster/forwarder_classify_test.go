@@ -4,8 +4,8 @@ import (
 	"errors"
 	"syscall"
 	"testing"
+	"testing/synctest"
 
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/internal/peers"
 	"github.com/noriahq/noria/cluster/protocol"
 )
@@ -14,7 +14,7 @@ import (
 
 // An error outweighs the status. A member is gone only if it refuses connections, or closes them when it leaves.
 func TestClassifyReply(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		n, _, _ := scriptedNode(t, nil)
 		staying, draining, departed := n.peers.View().Member("b"), n.peers.View().Member("c"), new(peers.Member)
 		draining.Draining = true

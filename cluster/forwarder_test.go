@@ -7,9 +7,9 @@ import (
 	"slices"
 	"sync"
 	"testing"
+	"testing/synctest"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/cluster/gossip"
 	"github.com/noriahq/noria/cluster/internal/driver"
@@ -179,7 +179,7 @@ func respondAllowed(a *protocol.Ask, by ring.Member) error {
 
 // A check follows two redirects, then retries from the last known holder until it times out.
 func TestRedirects(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		next := map[ring.Member]ring.Member{"b": "c", "c": "d", "d": "e", "e": "b"}
 		for _, tt := range []struct {
 			holder   ring.Member
@@ -211,7 +211,7 @@ func TestRedirects(t *testing.T) {
 }
 
 func TestRedirectLoopFallsBackToRingTarget(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		next := map[ring.Member]ring.Member{"c": "d", "d": "c"}
 		n, s, r := scriptedNode(t, func(to ring.Member, a *protocol.Ask) error {
 			if to == "b" {
@@ -236,7 +236,7 @@ func TestRedirectLoopFallsBackToRingTarget(t *testing.T) {
 }
 
 func TestUselessRedirectsTimeOut(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		for _, hint := range []ring.Member{"a", "b", "", "stranger"} {
 			n, s, r := scriptedNode(t, func(_ ring.Member, a *protocol.Ask) error {
 				a.Answer = protocol.Answer{Status: protocol.NotHolder, Holder: hint}
@@ -253,7 +253,7 @@ func TestUselessRedirectsTimeOut(t *testing.T) {
 // A take with an unknown outcome is retried under a hold ID, and refunded. An unsent one needs no refund.
 func TestResentTakesAreRefunded(t *testing.T) {
 	for _, isUnsent := range []bool{false, true} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			var holds, refunded []uint64
 			n, _, r := scriptedNode(t, func(to ring.Member, a *protocol.Ask) error {
 				if a.Op == protocol.OpRefund {
@@ -282,7 +282,7 @@ func TestResentTakesAreRefunded(t *testing.T) {
 }
 
 func TestInvalidRequestIsNotRetried(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		n, s, r := scriptedNode(t, func(_ ring.Member, a *protocol.Ask) error {
 			a.Answer = protocol.Answer{Status: protocol.Invalid, Reason: "the moon is full"}
 			return nil
@@ -294,7 +294,7 @@ func TestInvalidRequestIsNotRetried(t *testing.T) {
 }
 
 func TestMalformedPeerRequestsAreRejected(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		n, _, r := scriptedNode(t, nil)
 		good := protocol.Check{Request: r}
 		far := protocol.Check{Partition: 16384, Request: r}
@@ -319,7 +319,7 @@ func TestMalformedPeerRequestsAreRejected(t *testing.T) {
 
 // A take that arrives after its refund is rejected, and refunds are idempotent.
 func TestRefundBeforeTake(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		n, _, r := scriptedNode(t, nil)
 		c := protocol.Check{Request: r}
 		for n.peers.View().Table.TargetIndex(c.Partition) != 0 {
@@ -354,7 +354,7 @@ func TestRefundBeforeTake(t *testing.T) {
 }
 
 func TestLocalCheckAllocatesNothing(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		n, _, r := scriptedNode(t, nil)
 		for i := 0; ; i++ {
 			r.Key = fmt.Sprintf("key/%d", i)
@@ -375,7 +375,7 @@ func TestLocalCheckAllocatesNothing(t *testing.T) {
 
 // Lost responses must not charge the cost twice.
 func TestChargeRepeatsWithOneID(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		errs, charged := []error{protocol.ErrPeerLost, protocol.ErrPeerLost, protocol.ErrPeerSilent}, map[string]int64{}
 		n, _, r := scriptedNode(t, func(to ring.Member, a *protocol.Ask) (err error) {
 			charged[a.Checks[0].Request.ID] = a.Checks[0].Request.Cost

@@ -6,12 +6,12 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 // A lostLimit is an exhausted limit whose holder and heir fail together.
@@ -117,7 +117,7 @@ func TestHardLimitsAwaitSilentCopies(t *testing.T) {
 	whileSilent := func(l lostLimit) string { return l.whileSilent }
 	for _, end := range []string{"resume", "stay silent", "crash"} {
 		t.Run(end, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				c := clustertest.Start(t, "a", "b", "c", "d", "e")
 				limits, pair, n := exhaustAtPair(t, c)
 				fail := c.Freeze
@@ -156,7 +156,7 @@ func TestHardLimitsAwaitCopiesOnDisks(t *testing.T) {
 	whileOnDisks := func(l lostLimit) string { return l.whileOnDisks }
 	for _, end := range []string{"restart", "begin anew", "expire"} {
 		t.Run(end, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				f := startBudgetCluster(t, "a", "b", "c", "d", "e")
 				limits, pair, n := exhaustAtPair(t, f.Cluster)
 				if end == "expire" {
@@ -201,7 +201,7 @@ func TestHardLimitsAwaitCopiesOnDisks(t *testing.T) {
 
 // A node without a quorum does not report a quota or a ban as exceeded.
 func TestHardLimitsAreUndecidedWithoutQuorum(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := startBudgetCluster(t, "a", "b", "c")
 		f.kill("b", "c")
 		time.Sleep(10 * time.Second)
@@ -241,7 +241,7 @@ func TestHardLimitsSurviveHolderCrash(t *testing.T) {
 		"Block":    {func(n *cluster.Node, r bucket.Request) error { return n.Block(ctx, r, time.Hour) }, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				nodes := clustertest.Start(t, "a", "b", "c")
 				r := bucket.Request{Key: nodes.KeyAt("b", "k"), Limit: limit(t, "quota 10"), Cost: 2}
 				nodes.Spend(r.Key, r.Limit, 5)

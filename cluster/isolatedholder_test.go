@@ -2,17 +2,17 @@ package cluster_test
 
 import (
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/internal/timing"
 )
 
 // The holder's successor would not have the block.
 func TestSyncBlockFailsAtIsolatedHolder(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a", "b", "c")
 		r := bucket.Request{Key: c.KeyAt("a", "k"), Limit: bucket.MustParseLimit("10/h"), Durability: bucket.Sync}
 		if err := c.Node("a").Block(t.Context(), r, time.Minute); err != nil {
@@ -27,7 +27,7 @@ func TestSyncBlockFailsAtIsolatedHolder(t *testing.T) {
 
 // A holder that has just lost its quorum still has its partitions, but may have been replaced.
 func TestGiveBackFailsAtFencedHolder(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a", "b", "c")
 		r := bucket.Request{Key: c.KeyAt("a", "k"), Limit: bucket.MustParseLimit("10/h"), Cost: 1}
 		c.Spend(r.Key, r.Limit, 3)
@@ -45,7 +45,7 @@ func TestGiveBackFailsAtFencedHolder(t *testing.T) {
 
 // A holder whose tick is late decides only within its fence.
 func TestStalledHolderStopsAtFence(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a", "b", "c")
 		r := bucket.Request{Key: c.KeyAt("a", "k"), Limit: bucket.MustParseLimit("10/h"), Cost: 1}
 		time.Sleep(2 * timing.Fence) // all nodes become voters

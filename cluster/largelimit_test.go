@@ -3,12 +3,12 @@ package cluster_test
 import (
 	"context"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 // Counts stay exact through a reservation, a handoff and a crash. The test is too short for any refill.
@@ -18,7 +18,7 @@ func TestLargeLimitsAreExact(t *testing.T) {
 		"quota 100000000000000000", "quota 100000000000000000 per year", "window 5000000000 per 7d", "1/d burst 20000000000000",
 	} {
 		t.Run(text, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				ctx, c, l := context.Background(), clustertest.Start(t, "a", "b", "c", "d"), limit(t, text)
 				key, half := c.KeyAt("b", "large"), l.Burst/2
 				var forwarder string

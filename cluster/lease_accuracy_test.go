@@ -2,12 +2,12 @@ package cluster_test
 
 import (
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 // A keyCaller checks one of b's keys at any of three nodes.
@@ -56,7 +56,7 @@ func (c *keyCaller) repeat(n int, node string, cost int64) {
 // A key under a slow limit gets its whole burst, whichever nodes its requests reach.
 func TestSlowLimitIsNotLeased(t *testing.T) {
 	for _, l := range []string{"100/m", "500/h", "1000/m"} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			c := newKeyCaller(t, l)
 			for i := range c.r.Limit.Burst / 50 {
 				c.repeat(50, []string{"a", "c", "b"}[i%3], 1)
@@ -71,7 +71,7 @@ func TestSlowLimitIsNotLeased(t *testing.T) {
 // A lease withholds at most one second's refill from other nodes.
 func TestLeaseLeavesTheBurst(t *testing.T) {
 	for cost, isLent := range map[int64]bool{1: true, 20: true, 200: false} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			c := newKeyCaller(t, "30000/m")
 			c.repeat(100, "a", cost)
 			if d := c.check("c", 30_000-c.spent-500); !d.Allowed || (c.leased > 0) != isLent {
@@ -84,7 +84,7 @@ func TestLeaseLeavesTheBurst(t *testing.T) {
 // Remaining is at most a second stale, give or take one second's refill, even while another node
 // charges a large cost.
 func TestLeaseRemaining(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := newKeyCaller(t, "1000/s burst 1000000")
 		k := spendHalf(t, c.nodes, c.r.Key)
 		c.spent = k.spent
@@ -112,7 +112,7 @@ func TestLeaseRemaining(t *testing.T) {
 }
 
 func TestSlowLimitRemainingIsExact(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := newKeyCaller(t, "5000/d")
 		c.repeat(50, "a", 1)
 		c.check("c", 4500)
@@ -126,7 +126,7 @@ func TestSlowLimitRemainingIsExact(t *testing.T) {
 
 // A cached denial's level is at most a second stale.
 func TestDenialRemaining(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := newKeyCaller(t, "600/m")
 		c.check("b", 500)
 		c.check("a", 600)
@@ -147,7 +147,7 @@ func TestDenialRemaining(t *testing.T) {
 
 // With leases outstanding, RetryAfter is sufficient, and off by at most a second.
 func TestLeaseRetryAfter(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := newKeyCaller(t, "1000/s burst 1000000")
 		k := spendHalf(t, c.nodes, c.r.Key)
 		c.repeat(300, "a", 2)
@@ -167,7 +167,7 @@ func TestLeaseRetryAfter(t *testing.T) {
 // Lowering a limit costs at most one second's refill at the old rate.
 func TestLeaseLoweredLimit(t *testing.T) {
 	for old, most := range map[string]int64{"10000/d": 0, "100/s burst 10000": 100} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			c := newKeyCaller(t, old)
 			c.repeat(50, "a", 1)
 			c.r.Limit = limit(t, "200/d")
@@ -181,7 +181,7 @@ func TestLeaseLoweredLimit(t *testing.T) {
 // Rolling restarts cost a leased key one second's refill in total, and a slow limit nothing.
 func TestLeaseRollingRestarts(t *testing.T) {
 	testtier.Slow(t)
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := newKeyCaller(t, "1000/s burst 1000000")
 		k := spendHalf(t, c.nodes, c.r.Key)
 		slow := &keyCaller{t: t, nodes: c.nodes, r: bucket.Request{Key: c.nodes.KeyAt("b", "slow"), Limit: limit(t, "1/d burst 1000000")}}

@@ -5,11 +5,11 @@ import (
 	"errors"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/lease"
 )
 
@@ -20,7 +20,7 @@ const externalBorrower = "a borrower without a node"
 
 // Leases are recorded by borrower name, so renewals may go to any node.
 func TestLendToExternalBorrower(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a", "b", "c")
 		time.Sleep(100 * time.Millisecond) // tokens stay set aside until a quorum knows the heir
 		r := lease.Renewal{Request: bucket.Request{Key: c.KeyAt("b", "hot"), Limit: limit(t, "1000/s burst 100000"), Cost: 100}}
@@ -55,7 +55,7 @@ func TestLendToExternalBorrower(t *testing.T) {
 }
 
 func TestLendRejectsInvalidRenewals(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a")
 		for name, bad := range map[string]struct {
 			borrower string

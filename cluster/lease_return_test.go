@@ -6,13 +6,13 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 // A halfSpent is a leased key that is never full, so refill cannot hide lost tokens.
@@ -66,7 +66,7 @@ func TestLeasesReturnAll(t *testing.T) {
 		{"another limit denies", 3, 40, 50, 16},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				nodes := clustertest.Start(t, "a", "b", "c")
 				nodes.Net.SetLatency(200 * time.Microsecond)
 				var keys []*halfSpent
@@ -130,7 +130,7 @@ func TestLeasesReturnAllWhateverCallersDo(t *testing.T) {
 		"the borrower leaves": {4, time.Second, true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				nodes := clustertest.Start(t, "a", "b", "c")
 				nodes.Net.SetLatency(200 * time.Microsecond)
 				k := spendHalf(t, nodes, nodes.KeyAt("b", "hot"))

@@ -7,13 +7,13 @@ import (
 	"slices"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 // A hotKey drives one key from several nodes, and charges admissions to an ideal bucket. That
@@ -103,7 +103,7 @@ func (h *hotKey) leasedFraction() float64 {
 
 // Borrowers admit a hot key locally, renew at most twice per 100 ms, and return unused tokens.
 func TestLease(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a", "b", "c")
 		c.Net.SetLatency(200 * time.Microsecond)
 		h := newHotKey(t, c, c.KeyAt("b", "hot"), "10000/s burst 5000")
@@ -142,7 +142,7 @@ func TestLeasesSplitLimitFairly(t *testing.T) {
 	testtier.SkipUnderRace(t)
 	for _, l := range []string{"600/s burst 1000", "600/s burst 200", "300/s burst 3000", "600/s burst 50"} {
 		t.Run(l, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				c := clustertest.Start(t, "a", "b", "c", "d")
 				c.Net.SetLatency(200 * time.Microsecond)
 				h := newHotKey(t, c, c.KeyAt("b", "hot"), l)
@@ -178,7 +178,7 @@ func TestLeaseMoves(t *testing.T) {
 	}
 	for name, f := range faults {
 		t.Run(name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				c := clustertest.Start(t, "a", "b", "c", "d")
 				c.Net.SetLatency(200 * time.Microsecond)
 				h := newHotKey(t, c, c.KeyAt("b", "hot"), "600/s burst 600")
@@ -207,7 +207,7 @@ func TestLeaseMoves(t *testing.T) {
 }
 
 func TestIneligibleLimitsAreNotLeased(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a", "b")
 		for _, l := range []string{
 			"10000/s burst 99", "1000/m", "500/h", "10000/s burst 1000 queue 5", "quota 100000",
@@ -232,7 +232,7 @@ func TestIneligibleLimitsAreNotLeased(t *testing.T) {
 
 // Requests with another limit or an ID bypass the lease, whose unused tokens are returned.
 func TestLeaseOtherLimit(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a", "b")
 		c.Net.SetLatency(200 * time.Microsecond)
 		h := newHotKey(t, c, c.KeyAt("b", "hot"), "10000/s burst 5000")
@@ -269,7 +269,7 @@ func TestLeaseOtherLimit(t *testing.T) {
 
 // A lease gets its tokens back if another limit denies.
 func TestLeaseInCheckAll(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a", "b", "c")
 		c.Net.SetLatency(200 * time.Microsecond)
 		k := spendHalf(t, c, c.KeyAt("b", "all"))

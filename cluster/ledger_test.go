@@ -16,7 +16,6 @@ import (
 	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/ledger"
 	"github.com/noriahq/noria/ring"
 )
@@ -106,7 +105,7 @@ func (b *logBuffer) config(c *cluster.Config) { c.Logger = slog.New(slog.NewText
 func inBubble(t *testing.T, f func(t *testing.T)) {
 	t.Helper()
 	t.Parallel()
-	bubble.Test(t, f)
+	synctest.Test(t, f)
 }
 
 func TestAmendReachesAll(t *testing.T) {

@@ -3,17 +3,17 @@ package cluster_test
 import (
 	"fmt"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 func TestMonthlySpendSurvivesLimitChangeAndRestart(t *testing.T) {
 	testtier.Slow(t)
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		setup := reopen(t, saving(t, t.TempDir()))
 		names := []string{"a", "b", "c", "d"}
 		c := clustertest.StartWith(t, setup, names...)
@@ -38,7 +38,7 @@ func TestMonthlySpendSurvivesLimitChangeAndRestart(t *testing.T) {
 }
 
 func TestSyncLimitChangeReplicatesMonthlySpend(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a", "b", "c")
 		key, month := c.KeyAt("b", "key"), limit(t, "quota 100 per month")
 		for _, r := range []bucket.Request{{Limit: month, Cost: 80}, {Limit: limit(t, "1000/s"), Cost: 1}} {
@@ -57,7 +57,7 @@ func TestSyncLimitChangeReplicatesMonthlySpend(t *testing.T) {
 }
 
 func TestRaisedLimitBypassesCachedDenial(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a", "b")
 		key := c.KeyAt("b", "key")
 		check := func(text string) bucket.Decision {
@@ -81,7 +81,7 @@ func TestRaisedLimitBypassesCachedDenial(t *testing.T) {
 // Without a quorum, nodes split what is left under the new limit.
 func TestSharesAfterAnotherLimit(t *testing.T) {
 	testtier.SkipUnderRace(t)
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a", "b")
 		const keys = 4
 		for i := range keys {

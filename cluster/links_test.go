@@ -8,13 +8,13 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
 	"github.com/noriahq/noria/transport/peer"
@@ -132,7 +132,7 @@ func TestOneBrokenLink(t *testing.T) {
 		"10 reject":        {10, clustertest.Reject, false, false},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				l := startLinkLoad(t, tc.hasState, names(tc.nodes)...)
 				if tc.isOneWay {
 					l.BlockPeerPort("n01", tc.verdict, "n00")
@@ -167,7 +167,7 @@ func TestUnreachablePeerPort(t *testing.T) {
 		"10 drop":  {10, clustertest.Drop, false},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				l := startLinkLoad(t, tc.hasState, append(names(tc.nodes), "g")...)
 				l.BlockPeerPort("n00", tc.verdict, l.Names()[1:]...)
 				l.expectRecovery(10*time.Second, l.Names()...)
@@ -204,7 +204,7 @@ func startLinkLoad(t *testing.T, hasState bool, names ...string) *linkLoad {
 // A gateway reaches a holder through another one, and changes the relay if that fails.
 func TestGatewayUsesRelay(t *testing.T) {
 	testtier.Slow(t)
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		l := startLinkLoad(t, false, "a", "b", "c", "g")
 		l.BreakLink("g", "a", clustertest.Drop)
 		l.BreakLink("g", "b", clustertest.Drop)
@@ -222,7 +222,7 @@ func TestGatewayUsesRelay(t *testing.T) {
 // within 10 s of contact.
 func TestDNSRemovesLostHost(t *testing.T) {
 	testtier.Slow(t)
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var dropped atomic.Int64
 		c := clustertest.StartWith(t, clustertest.Setup{Config: func(c *cluster.Config) {
 			c.Alone = c.Name == "a"
@@ -248,7 +248,7 @@ func TestDNSRemovesLostHost(t *testing.T) {
 func TestServesOnceQuorumIsBack(t *testing.T) {
 	testtier.Long(t)
 	for phase := time.Duration(0); phase < time.Second; phase += 190 * time.Millisecond {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			l := startLinkLoad(t, false, "a", "b", "c")
 			l.BlockPeerPort("b", clustertest.Reject, "a", "c")
 			l.BlockPeerPort("a", clustertest.Reject, "b")

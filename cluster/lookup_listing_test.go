@@ -4,11 +4,11 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -26,7 +26,7 @@ func listTeams(t *testing.T, n *cluster.Node) []cluster.Findings {
 }
 
 func TestPaginatedListingHasEachKeyOnce(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c, spent := clustertest.Start(t, "a", "b"), map[string]int64{}
 		for i := range int64(400) {
 			r := bucket.Request{

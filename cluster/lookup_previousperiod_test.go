@@ -4,13 +4,14 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
+
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -165,7 +166,7 @@ func TestPreviousPeriodSurvives(t *testing.T) {
 		"crash after":  func(f *billedCluster) { f.passBoundary(); f.callEach("b", 2); f.crashFor(0) },
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				f := startBilled(t, 10*time.Second)
 				f.callEach("a", billedKeys)
 				for k := range 8 {
@@ -184,7 +185,7 @@ func TestPreviousPeriodSurvives(t *testing.T) {
 // If both sides of a network partition close the period, their spend is added, and their common spend counts once.
 func TestPreviousPeriodOfBothSidesIsAdded(t *testing.T) {
 	testtier.Slow(t)
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := startBilled(t, forgetAfter+30*time.Second)
 		f.callEach("a", billedKeys)
 		f.Cut("a")
@@ -203,7 +204,7 @@ func TestPreviousPeriodMatchesBill(t *testing.T) {
 	testtier.Long(t)
 	for seed := range uint64(40) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				r := rand.New(rand.NewPCG(seed, 0))
 				f := startBilled(t, 5*time.Second+time.Duration(r.Int64N(int64(15*time.Second))))
 				for range 8 {

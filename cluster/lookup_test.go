@@ -4,12 +4,12 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
 )
@@ -30,7 +30,7 @@ func lookupEverywhere(t *testing.T, n *cluster.Node) []cluster.Findings {
 
 // An oversized response is truncated, but still counts all keys.
 func TestLookFitsIntoMessages(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a", "b")
 		const keys = 400
 		for i := range keys {
@@ -49,7 +49,7 @@ func TestLookFitsIntoMessages(t *testing.T) {
 
 // Scans are asynchronous, and expire if nobody fetches them.
 func TestScansAreBounded(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a", "b")
 		for i := range 16 {
 			asks := []protocol.Ask{{Op: protocol.OpReport, Body: fmt.Appendf(nil, `{"lookup":{"patterns":[{"prefix":"1:l"}]},"scan":%d}`, i)}}

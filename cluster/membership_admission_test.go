@@ -5,12 +5,12 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -53,7 +53,7 @@ func TestJoiningMinorityCreatesNoQuorum(t *testing.T) {
 	testtier.SkipUnderRace(t)
 	for _, after := range []time.Duration{0, time.Second, 10 * time.Second} {
 		t.Run(after.String(), func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				c := clustertest.Start(t, "a", "b", "c")
 				time.Sleep(time.Second)
 				joinMinority(c, after)
@@ -84,7 +84,7 @@ func TestJoiningMinorityCreatesNoQuorum(t *testing.T) {
 
 func TestForgetAdmitsWaitingNodes(t *testing.T) {
 	testtier.SkipUnderRace(t)
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a", "b", "c")
 		joinMinority(c, 10*time.Second)
 		if err := c.Node("d").Forget(context.Background(), []ring.Member{"b", "c"}, true); err != nil {

@@ -6,13 +6,13 @@ import (
 	"strconv"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/protocol"
 )
 
@@ -33,7 +33,7 @@ func TestMembershipChangesPreserveUsage(t *testing.T) {
 	t.Parallel()
 	for _, size := range []int{3, 10, 30} {
 		t.Run(fmt.Sprint(size), func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				c := clustertest.Start(t, names(size)...)
 				quota := limit(t, "quota 10")
 				const keys = 60
@@ -60,7 +60,7 @@ func TestMembershipChangesPreserveUsage(t *testing.T) {
 
 // The next holder knows all sync admissions, and async ones older than a few ticks.
 func TestHolderDies(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, names(5)...)
 		quota := limit(t, "quota 10")
 		key := c.KeyAt("n03", "async")
@@ -87,7 +87,7 @@ func TestHolderDies(t *testing.T) {
 // A check waits for the next holder, and a sync check for the next heir. The failover needs all
 // holders to notice the crash, so the bound relies on their broken connections, not on heartbeats.
 func TestChecksWaitForFailover(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var wires *clustertest.Wires
 		c := clustertest.StartWith(t, clustertest.Setup{Transport: func(n *clustertest.Net, host string) protocol.Transport {
 			if wires == nil {
@@ -126,7 +126,7 @@ func TestChecksWaitForFailover(t *testing.T) {
 
 // The forwarding node learns of the crash before the heir does.
 func TestChecksWaitForFailoverAfterKnownCrash(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, names(5)...)
 		time.Sleep(2 * time.Second)
 		n := c.Node("n01")
@@ -146,7 +146,7 @@ func TestChecksWaitForFailoverAfterKnownCrash(t *testing.T) {
 
 // Only the side with the quorum decides. Afterward each key has one holder, and its quota was not exceeded.
 func TestNetworkPartitionAndHeal(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, names(5)...)
 		quota := limit(t, "quota 100")
 		small, large := c.Node("n00"), c.Node("n04")
@@ -204,7 +204,7 @@ func TestNetworkPartitionAndHeal(t *testing.T) {
 // A replaced holder does not decide until it has learned the new holders.
 func TestFrozenHolderComesBack(t *testing.T) {
 	testtier.Slow(t)
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, names(4)...)
 		quota := limit(t, "quota 50")
 		key := c.KeyAt("n02", "frozen")
@@ -231,7 +231,7 @@ func TestFrozenHolderComesBack(t *testing.T) {
 }
 
 func TestQuickRestartRecoversBucketsFromReplicas(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, names(3)...)
 		quota := limit(t, "quota 10")
 		key := c.KeyAt("n01", "back")
@@ -250,7 +250,7 @@ func TestQuickRestartRecoversBucketsFromReplicas(t *testing.T) {
 // 20 ms is Envoy's default timeout. Only CPU starvation makes a handoff slower.
 func TestRollingRestartMeetsShortDeadlines(t *testing.T) {
 	testtier.Slow(t)
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a", "b", "c")
 		c.Net.SetLatency(time.Millisecond)
 		var callers sync.WaitGroup
@@ -292,7 +292,7 @@ func TestLoweredLimit(t *testing.T) {
 		"the holder leaves": func(c *clustertest.Cluster, holder string) { c.Leave(holder) },
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				c := clustertest.Start(t, "a", "b", "c")
 				high, low, quota := limit(t, "10000/d"), limit(t, "100/d"), limit(t, "quota 100")
 				check := func(node, key string, l bucket.Limit, cost int64) bucket.Decision {

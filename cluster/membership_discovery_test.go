@@ -8,12 +8,12 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 type fakeDNS struct {
@@ -42,7 +42,7 @@ func withDiscovery(of func(name string) *fakeDNS, gossip map[string]string) clus
 }
 
 func TestDiscoveryFormsOneCluster(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var all fakeDNS
 		gossip := map[string]string{}
 		c := clustertest.StartWith(t, withDiscovery(func(string) *fakeDNS { return &all }, gossip))
@@ -61,7 +61,7 @@ func TestDiscoveryFormsOneCluster(t *testing.T) {
 }
 
 func TestDiscoveringOnlySelfBootstraps(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var all fakeDNS
 		gossip := map[string]string{}
 		c := clustertest.StartWith(t, withDiscovery(func(name string) *fakeDNS { return &all }, gossip))
@@ -83,7 +83,7 @@ func TestDiscoveringOnlySelfBootstraps(t *testing.T) {
 }
 
 func TestLateDiscoveryMergesClusters(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		dirs := map[string]*fakeDNS{"a": {}, "b": {}}
 		gossip := map[string]string{}
 		c := clustertest.StartWith(t, withDiscovery(func(name string) *fakeDNS { return dirs[name] }, gossip))
@@ -130,7 +130,7 @@ func TestSkipRefusing(t *testing.T) {
 	testtier.Slow(t)
 	for _, others := range []int{1, 3, 200} {
 		for _, apart := range []time.Duration{0, time.Millisecond, 3500 * time.Millisecond, time.Minute} {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				var all fakeDNS
 				gossip := map[string]string{}
 				c := clustertest.StartWith(t, withSkipRefusing(func(string) *fakeDNS { return &all }, gossip))
@@ -154,7 +154,7 @@ func TestSkipRefusing(t *testing.T) {
 }
 
 func TestSkipRefusingMerges(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		dirs := map[string]*fakeDNS{"a": {}, "b": {}}
 		gossip := map[string]string{}
 		c := clustertest.StartWith(t, withSkipRefusing(func(name string) *fakeDNS { return dirs[name] }, gossip))
@@ -190,7 +190,7 @@ func TestSkipRefusingWaitsIfPeersMayExist(t *testing.T) {
 			return append(closedPorts(c.Gossip, 1), c.Gossip, silent+":7946")
 		},
 	} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			var (
 				all          fakeDNS
 				host, silent string

@@ -7,12 +7,12 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
@@ -85,7 +85,7 @@ func (c evacuationCluster) leaveAll(t *testing.T, names ...string) error {
 // The last node resumes too late for a handoff. As a candidate, it has never held a partition.
 func TestLeaversEvacuateToLateNode(t *testing.T) {
 	for role, leavers := range map[cluster.Role][]string{cluster.RoleHolder: {"a", "b"}, cluster.RoleAuto: {"a", "b", "c"}} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			c := startEvacuationCluster(t, role, leavers...)
 			c.Add("last")
 			c.Freeze("last")
@@ -102,7 +102,7 @@ func TestLeaversEvacuateToLateNode(t *testing.T) {
 }
 
 func TestLeaveReportsDiscardedBuckets(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := startEvacuationCluster(t, cluster.RoleHolder, "a", "b", "c")
 		c.Freeze("c")
 		if err := c.leaveAll(t, "a", "b"); !errors.Is(err, cluster.ErrBucketsLost) {
@@ -113,7 +113,7 @@ func TestLeaveReportsDiscardedBuckets(t *testing.T) {
 
 // Neither knows that the other is leaving, so each could take its copies for replicated.
 func TestPausedHolderAndHeirReportLoss(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := startEvacuationCluster(t, cluster.RoleHolder, "a", "b", "c", "d", "e")
 		time.Sleep(time.Second)
 		expired, cancel := context.WithCancel(t.Context())
@@ -139,7 +139,7 @@ func TestPausedHolderAndHeirReportLoss(t *testing.T) {
 }
 
 func TestStatusReportsUnknownSpendWithoutState(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := startEvacuationCluster(t, cluster.RoleHolder, "a", "b", "c", "d", "e")
 		time.Sleep(time.Second)
 		pair, survivors := c.splitAtHeir(t)
@@ -154,7 +154,7 @@ func TestStatusReportsUnknownSpendWithoutState(t *testing.T) {
 
 // The others have stayed, and wait for the copies that they lack.
 func TestLeaveReportsLossAfterLongNetworkPartition(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := startEvacuationCluster(t, cluster.RoleHolder, "a", "b", "c")
 		c.Freeze("a")
 		time.Sleep(90 * time.Second)
@@ -195,7 +195,7 @@ func (p evacuationOnlyPeer) Ask(a *protocol.Ask) {
 
 // An evacuation is repeated until the receiver has confirmed every copy.
 func TestPartialEvacuationIsRepeated(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		lossy := new(evacuationOnly)
 		c := evacuationCluster{clustertest.StartWith(t, clustertest.Setup{Config: func(c *cluster.Config) {
 			c.Ring.Partitions, c.Ring.VirtualNodes = 64, 16
@@ -221,7 +221,7 @@ func TestPartialEvacuationIsRepeated(t *testing.T) {
 
 // Nobody could take the buckets, so there is nothing to wait for or to report.
 func TestLastNodesLeaveAtOnceAfterCrash(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := startEvacuationCluster(t, cluster.RoleHolder, "a", "b", "c")
 		c.Kill("c")
 		time.Sleep(time.Second)
@@ -234,7 +234,7 @@ func TestLastNodesLeaveAtOnceAfterCrash(t *testing.T) {
 
 // The failed host cannot be serving, because the last nodes have a quorum without it.
 func TestLastNodesReportNoLossAfterHostFailure(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := startEvacuationCluster(t, cluster.RoleHolder, "a", "b", "c")
 		c.Freeze("c")
 		time.Sleep(90 * time.Second)
@@ -272,7 +272,7 @@ func (p watermarkSinkPeer) Ask(a *protocol.Ask) {
 // A silent holder may have missed releases. Telling the others must leave time to announce the departure.
 func TestLeaverSendsWatermarksOnlyDuringSilence(t *testing.T) {
 	for _, isSilent := range []bool{false, true} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			sink := new(watermarkSink)
 			c := evacuationCluster{clustertest.StartWith(t, clustertest.Setup{Config: func(c *cluster.Config) {
 				c.Ring.Partitions, c.Ring.VirtualNodes = 64, 16

@@ -3,8 +3,8 @@ package cluster
 import (
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/cluster/internal/members"
 	"github.com/noriahq/noria/cluster/protocol"
@@ -12,7 +12,7 @@ import (
 
 // A claim that is sent before the core knows of a crashed member's exit has to be repeated.
 func TestExitIsKnownBeforeViewSendsMessages(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		n, transport, _ := scriptedNode(t, nil)
 		var sent atomic.Int64
 		transport.onTell = func(*protocol.Ask) {

@@ -7,13 +7,13 @@ import (
 	"net"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 // A view is a node's list of members. As a ColdStart rule, bucket.Empty rejects keys whose buckets
@@ -40,7 +40,7 @@ func (s *firstViewRecorder) Handle(_ context.Context, r slog.Record) error {
 func TestFirstViewAfterLateSeeds(t *testing.T) {
 	testtier.Slow(t)
 	for _, late := range []time.Duration{0, 70 * time.Millisecond, 200 * time.Millisecond, 2 * time.Second} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			slow := new(firstViewRecorder)
 			c := clustertest.StartWith(t, clustertest.Setup{Config: func(c *cluster.Config) {
 				if c.Name == "c" {
@@ -68,7 +68,7 @@ func TestFirstViewAfterLateSeeds(t *testing.T) {
 
 // A restarted node that hears only of a gateway does not assume it is the only holder.
 func TestFirstViewAfterNewsOfGateway(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		l := &nodeLauncher{t: t, net: clustertest.NewNet(1)}
 		l.wires = clustertest.NewWires(l.net)
 		first, second, gate := l.net.Host(), l.net.Host(), l.net.Host()

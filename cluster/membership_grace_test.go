@@ -2,11 +2,11 @@ package cluster_test
 
 import (
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 // A member that gossip declares dead keeps its keys while its streams are active, for up to 30 s.
@@ -23,7 +23,7 @@ func TestActiveStreamsOverrideGossipFailure(t *testing.T) {
 		{"gateway that falls silent", "n03", true, 3 * time.Second},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				c := startAutoCluster(t, numbered("n", 4), func(c *cluster.Config) { c.Holders = 3 })
 				spendQuotas(t, c, "n00")
 				before := c.Node("n00").Status()

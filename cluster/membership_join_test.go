@@ -7,13 +7,13 @@ import (
 	"path/filepath"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -87,7 +87,7 @@ func TestFirstNodeRestarts(t *testing.T) {
 	}{{"by its file", true, false}, {"by the others", false, false}, {"with itself as the seed", false, true}} {
 		t.Run(c.name, func(t *testing.T) {
 			path := filepath.Join(t.TempDir(), "members")
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				l := &nodeLauncher{t: t, net: clustertest.NewNet(1)}
 				l.wires = clustertest.NewWires(l.net)
 				hostA, hostB := l.net.Host(), l.net.Host()
@@ -130,7 +130,7 @@ func TestFirstNodeRestarts(t *testing.T) {
 }
 
 func TestFirstNodeIsReadySoon(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		began := time.Now()
 		c := clustertest.Start(t, "a")
 		<-c.Node("a").Ready()
@@ -144,7 +144,7 @@ func TestFirstNodeIsReadySoon(t *testing.T) {
 func TestForget(t *testing.T) {
 	testtier.Slow(t)
 	testtier.SkipUnderRace(t)
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a", "b", "c")
 		a := c.Node("a")
 		if err := a.Forget(t.Context(), []ring.Member{"b"}, true); !errors.Is(err, cluster.ErrAlive) {
@@ -204,7 +204,7 @@ func TestForgetCommandQuotesNames(t *testing.T) {
 
 // A new node takes over a stalled node's name, but not a responsive one's.
 func TestDuplicateName(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		net1 := clustertest.NewNet(1)
 		l := &nodeLauncher{t: t, net: net1, wires: clustertest.NewWires(net1)}
 		hostA, hostB := l.net.Host(), l.net.Host()
@@ -250,7 +250,7 @@ func TestDuplicateName(t *testing.T) {
 
 // Successive processes at the only seed address each find the cluster.
 func TestSuccessorAtSeed(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		net1 := clustertest.NewNet(1)
 		l := &nodeLauncher{t: t, net: net1, wires: clustertest.NewWires(net1)}
 		hostA := l.net.Host()
@@ -301,7 +301,7 @@ func TestSuccessorByAnyAddress(t *testing.T) {
 		"after a crash": {func(shared string, config *cluster.Config) { config.Seeds = []string{shared} }, true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				net1 := clustertest.NewNet(1)
 				l := &nodeLauncher{t: t, net: net1, wires: clustertest.NewWires(net1)}
 				const host = "127.0.0.1" // of the simulated network
@@ -355,7 +355,7 @@ func TestTakenNameDisturbsNobody(t *testing.T) {
 		{through: []string{"unreachable", "a"}},
 		{through: []string{"a"}, role: cluster.RoleGateway},
 	} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			net1 := clustertest.NewNet(1)
 			l := &nodeLauncher{t: t, net: net1, wires: clustertest.NewWires(net1)}
 			hosts := map[string]string{"a": l.net.Host(), "b": l.net.Host(), "unreachable": l.net.Host()}

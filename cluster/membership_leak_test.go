@@ -6,12 +6,12 @@ import (
 	"os"
 	"runtime"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 var joins = flag.Int("joins", 16, "how often a node joins and leaves in TestJoinsLeakNothing")
@@ -20,7 +20,7 @@ var joins = flag.Int("joins", 16, "how often a node joins and leaves in TestJoin
 func TestJoinsLeakNothing(t *testing.T) {
 	testtier.Long(t)
 	testtier.SkipUnderRace(t)
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a", "b")
 		quota := bucket.Limit{Burst: 1_000_000}
 		cycle := func(i int) {

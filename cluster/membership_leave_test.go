@@ -4,12 +4,12 @@ import (
 	"context"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 // A finishing node is shutting down, but still has requests to complete and settle. bucket.Empty
@@ -35,7 +35,7 @@ func stopAfter(t *testing.T, n *cluster.Node, work func()) {
 // Three nodes tolerate a crash while one of them finishes its requests.
 func TestFinishingNodeKeepsQuorum(t *testing.T) {
 	testtier.Slow(t)
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := startBudgetCluster(t, "a", "b", "c")
 		f.spend("a", bucket.Empty)
 		stopAfter(t, f.Node("a"), func() {
@@ -65,7 +65,7 @@ func TestFinishingWhileAllStop(t *testing.T) {
 		"in turn":  {[]string{"a", "b", "c"}, 5 * time.Second},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				f := startBudgetCluster(t, c.nodes...)
 				f.spend("a", bucket.Empty)
 				var stops sync.WaitGroup
@@ -103,7 +103,7 @@ func TestFinishingWhileAllStop(t *testing.T) {
 
 func TestFinishingHandsOffToLateJoiner(t *testing.T) {
 	testtier.Slow(t)
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := startBudgetCluster(t, "a")
 		f.reserveAll()
 		stopAfter(t, f.Node("a"), func() {

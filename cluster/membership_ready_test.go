@@ -4,9 +4,9 @@ import (
 	"context"
 	"errors"
 	"testing"
+	"testing/synctest"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/gossip"
 	"github.com/noriahq/noria/cluster/internal/members"
 	"github.com/noriahq/noria/cluster/internal/peers"
@@ -101,7 +101,7 @@ func TestDuplicateAddressProblems(t *testing.T) {
 }
 
 func TestStartupReturnsNotReadyInsteadOfDenial(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		s := &fakeTransport{respond: func(_ ring.Member, a *protocol.Ask) error {
 			a.Answer = protocol.Answer{Status: protocol.NotHolder}
 			return nil

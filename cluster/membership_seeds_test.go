@@ -5,13 +5,13 @@ import (
 	"fmt"
 	"net"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"pgregory.net/rapid"
 
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 // A seedAbsence is a time without a node at a seed address, after which a new one starts there.
@@ -37,7 +37,7 @@ func drawSeedAbsence(t *rapid.T) seedAbsence {
 func TestNodeAtAbsentSeedIsFoundBeforeItBootstraps(t *testing.T) {
 	for i := range 24 {
 		a := rapid.Custom(drawSeedAbsence).Example(i)
-		t.Run(fmt.Sprintf("%v,%s,%t,%d", a.lasts, a.cause, a.isDiscovered, a.otherSeeds), func(t *testing.T) { bubble.Test(t, a.run) })
+		t.Run(fmt.Sprintf("%v,%s,%t,%d", a.lasts, a.cause, a.isDiscovered, a.otherSeeds), func(t *testing.T) { synctest.Test(t, a.run) })
 	}
 }
 

@@ -7,12 +7,12 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/gossip"
 )
 
@@ -64,7 +64,7 @@ func (s firstStart) launch(c *clustertest.Cluster) *cluster.Node {
 func TestNoBootstrapNextToPausedMember(t *testing.T) {
 	for name, start := range firstStarts() {
 		t.Run(name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				c, quota := start.newCluster(t), limit(t, "quota 5")
 				c.Add("a")
 				c.Spend("user", quota, 5)
@@ -88,7 +88,7 @@ func TestNoBootstrapNextToPausedMember(t *testing.T) {
 
 // A node without seeds waits for the members of its previous run.
 func TestNoBootstrapNextToPausedFormerPeer(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		file, isRestart := filepath.Join(t.TempDir(), "members"), false
 		c := firstStart{configure: func(c *cluster.Config, _ []string) {
 			c.MembersFile = file
@@ -117,7 +117,7 @@ func TestBootstrapNextToOtherPrograms(t *testing.T) {
 	const never = time.Hour
 	for name, start := range firstStarts() {
 		timeToServe := func(prepare func(t *testing.T, n *clustertest.Net, host string)) (took time.Duration) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				c, began := start.newCluster(t), time.Now()
 				prepare(t, c.Net, c.Net.Host())
 				select {

@@ -2,9 +2,9 @@ package cluster
 
 import (
 	"testing"
+	"testing/synctest"
 	"time"
 
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/cluster/gossip"
 	"github.com/noriahq/noria/cluster/internal/members"
@@ -65,7 +65,7 @@ func TestRingSwitchIsStaggeredOnlyForJoins(t *testing.T) {
 
 // A second change does not restart the delay, and an urgent one skips it.
 func TestSwitchTimer(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var delay switchTimer
 		began := time.Now()
 		if delay.await(30 * time.Millisecond) {

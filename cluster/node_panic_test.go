@@ -8,12 +8,12 @@ import (
 	"net"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 // A brokenContext panics inside the call that gets it.
@@ -93,7 +93,7 @@ func TestPanicEndsNode(t *testing.T) {
 	}
 	for name, plant := range plants {
 		t.Run(name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) { panicEndsNode(t, plant) })
+			synctest.Test(t, func(t *testing.T) { panicEndsNode(t, plant) })
 		})
 	}
 }

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
@@ -18,7 +17,7 @@ func TestRingConvergencePollBacksOff(t *testing.T) {
 		agreesAfter, within time.Duration
 		most                int // requests per member
 	}{{100 * time.Millisecond, 130 * time.Millisecond, 12}, {time.Minute, convergeWait, 30}} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			var n *Node
 			began := time.Now()
 			n, s, _ := scriptedNode(t, func(_ ring.Member, a *protocol.Ask) error {
@@ -35,7 +34,7 @@ func TestRingConvergencePollBacksOff(t *testing.T) {
 }
 
 func TestStalledHolderCollectsOnlyFromMembersWithCharges(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var listed [5]atomic.Bool
 		n, _, _ := scriptedNode(t, func(to ring.Member, a *protocol.Ask) error {
 			if a.Checks[0].Term > 0 {
@@ -56,7 +55,7 @@ func TestStalledHolderCollectsOnlyFromMembersWithCharges(t *testing.T) {
 }
 
 func TestCollectCoversAllPartitions(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		n, _, r := scriptedNode(t, func(ring.Member, *protocol.Ask) error { return nil })
 		r.OnLost = bucket.Share
 		for want := range int64(2) {

@@ -6,11 +6,11 @@ import (
 	"errors"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/internal/fieldtest"
 	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
@@ -95,7 +95,7 @@ func sampleAsks() []protocol.Ask {
 }
 
 func TestEveryAskFieldIsEncoded(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		const timeout, outcome = "the receiver gets the remaining time in Wait", "the sender's transport reports the outcome with it"
 		fieldtest.Codec[protocol.Ask]{
 			Samples: sampleAsks, RoundTrip: newWireTap(t, protocol.Hello{ID: "a"}).roundTrip,
@@ -114,7 +114,7 @@ func TestEveryAskFieldIsEncoded(t *testing.T) {
 }
 
 func TestEveryHelloFieldIsEncoded(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		fieldtest.Codec[protocol.Hello]{
 			Samples: func() []protocol.Hello { return []protocol.Hello{{ID: "a"}} },
 			RoundTrip: func(h *protocol.Hello) (protocol.Hello, error) {

@@ -12,7 +12,6 @@ import (
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/protocol"
 )
 
@@ -27,7 +26,7 @@ func mustRefund(t *testing.T, n *cluster.Node, r bucket.Request) bucket.Decision
 
 // A refund at any node is capped at the burst, and invalidates all cached denials.
 func TestGiveBack(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a", "b", "c")
 		for _, l := range []string{"quota 10", "quota 10 per month", "window 10 per 1h", "1/h burst 10"} {
 			key := c.KeyAt("b", l)
@@ -63,7 +62,7 @@ func TestGiveBack(t *testing.T) {
 }
 
 func TestGiveBackWithIDIsIdempotent(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a", "b", "c")
 		key, l := c.KeyAt("b", "key"), limit(t, "quota 10")
 		if got := c.Spend(key, l, 10); got != 10 {
@@ -96,7 +95,7 @@ func TestGiveBackWithIDIsIdempotent(t *testing.T) {
 }
 
 func TestSyncGiveBackSurvivesHolderCrash(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a", "b", "c")
 		key, l := c.KeyAt("b", "key"), limit(t, "quota 10")
 		if got := c.Spend(key, l, 10); got != 10 {
@@ -117,7 +116,7 @@ func TestSyncGiveBackSurvivesHolderCrash(t *testing.T) {
 
 // Available plus leased tokens never exceed the burst.
 func TestGiveBackWithLeases(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a", "b", "c")
 		c.Net.SetLatency(200 * time.Microsecond)
 		key, l := c.KeyAt("b", "hot"), limit(t, "1000/s burst 1000")
@@ -153,7 +152,7 @@ func TestGiveBackWithLeases(t *testing.T) {
 }
 
 func TestDrainTakesOnlyAvailableTokens(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a", "b", "c")
 		key, l := c.KeyAt("b", "key"), limit(t, "quota 10")
 		d, err := c.Node("a").Drain(context.Background(), bucket.Request{Key: key, Limit: l, Cost: 25})
@@ -185,7 +184,7 @@ func TestDrainTakesOnlyAvailableTokens(t *testing.T) {
 }
 
 func TestRemoteErrorsKeepTheirIdentity(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.StartWith(t, clustertest.Setup{Config: func(k *cluster.Config) { k.MaxReservations = 1 }}, "a", "b", "c")
 		key, l := c.KeyAt("b", "key"), limit(t, "quota 10")
 		reserve := func(i int) error {
@@ -203,7 +202,7 @@ func TestRemoteErrorsKeepTheirIdentity(t *testing.T) {
 }
 
 func TestGiveBackFailsWithoutHolder(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a", "b", "c")
 		key, l := c.KeyAt("b", "key"), limit(t, "quota 10 per day")
 		c.Freeze("b")

@@ -7,11 +7,11 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
@@ -88,7 +88,7 @@ func (f *commitCluster) expectRequests(t *testing.T, op protocol.Op, expected in
 // Concurrent calls share their messages, and each reservation travels about once, although the heir
 // takes several ticks.
 func TestGroupCommit(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		const calls = 200
 		f := startCommitCluster(t, 70001*time.Microsecond, "a", "b")
 		var all sync.WaitGroup
@@ -111,7 +111,7 @@ func TestGroupCommit(t *testing.T) {
 
 // A take and its settlement wait for a slow heir, and are sent once. Their holder does not count as lost meanwhile.
 func TestSlowHeirCausesNoRetry(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := startCommitCluster(t, 2*time.Second, "a", "b", "g")
 		r, g := f.call(0, 0, bucket.Share), f.Node("g")
 		if d, err := g.Check(t.Context(), r); err != nil || !d.Allowed || d.Degraded {
@@ -132,7 +132,7 @@ func TestSlowHeirCausesNoRetry(t *testing.T) {
 // Waiters for one heir keep their own deadlines and rules. A rejected one is refunded once.
 func TestDeadlinesWithLateHeir(t *testing.T) {
 	for at, remote := range map[string]int64{"a": 0, "g": 1} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			f := startCommitCluster(t, 6*time.Second, "a", "b", "g")
 			var all sync.WaitGroup
 			for i, c := range []struct {
@@ -165,7 +165,7 @@ func TestDeadlinesWithLateHeir(t *testing.T) {
 
 // A frozen heir delays no other heir's queue. Its own requests wait for the next heir, without another attempt.
 func TestWaitThroughChangeOfHeir(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		const calls = 40
 		f := startCommitCluster(t, 0, "a", "b", "c", "g")
 		var reqs []bucket.Request

@@ -3,17 +3,17 @@ package cluster_test
 import (
 	"fmt"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 // The only holder outside a failure domain keeps all its replicas, even beyond MaxKeys.
 func TestHeirOfTwoHolders(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		setup := clustertest.Setup{Config: func(c *cluster.Config) { c.FailureDomain, c.MaxKeys = c.Name[:1], 500 }}
 		c := clustertest.StartWith(t, setup, "a1", "a2", "b1")
 		quota := limit(t, "quota 1")
@@ -39,7 +39,7 @@ func TestHeirOfTwoHolders(t *testing.T) {
 
 func TestLostZoneForgetsNothing(t *testing.T) {
 	testtier.Slow(t)
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		setup := clustertest.Setup{Config: func(c *cluster.Config) { c.FailureDomain, c.Zone = c.Name, c.Name[:1] }}
 		c := clustertest.StartWith(t, setup, "a1", "a2", "b1", "b2", "c1", "c2")
 		spend := func() (allowed int) {

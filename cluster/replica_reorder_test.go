@@ -8,13 +8,13 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
 )
@@ -62,7 +62,7 @@ func TestSettledExactlyWithSlowHeir(t *testing.T) {
 		"late and reordered": func() time.Duration { return rand.N(900 * time.Millisecond) },
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) { settleWithSlowHeir(t, delay) })
+			synctest.Test(t, func(t *testing.T) { settleWithSlowHeir(t, delay) })
 		})
 	}
 }

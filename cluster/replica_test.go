@@ -6,11 +6,11 @@ import (
 	"fmt"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/testtier"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/cluster/internal/timing"
 	"github.com/noriahq/noria/cluster/protocol"
@@ -87,7 +87,7 @@ func TestSyncKeepsItsDeadline(t *testing.T) {
 		"lost": heirFails(protocol.ErrPeerLost), "silent": heirTimesOut, "unknown sender": heirRejectsSender,
 	} {
 		for _, deadline := range []time.Duration{20 * time.Millisecond, 100 * time.Millisecond} {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				n, reqs := nodeWithHeir(t, keep)
 				for _, all := range [][]bucket.Request{reqs[:1], reqs[1:]} {
 					ctx, cancel := context.WithTimeout(context.Background(), deadline)
@@ -108,7 +108,7 @@ func TestSyncKeepsItsDeadline(t *testing.T) {
 			})
 		}
 	}
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		n, reqs := nodeWithHeir(t, heirTimesOut)
 		ctx, cancel := context.WithCancel(context.Background())
 		time.AfterFunc(10*time.Millisecond, cancel)
@@ -122,7 +122,7 @@ func TestSyncKeepsItsDeadline(t *testing.T) {
 
 func TestCanceledSyncCostsNothing(t *testing.T) {
 	for _, onLost := range []bucket.OnLost{bucket.Deny, bucket.Allow} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			n, reqs := nodeWithHeir(t, heirTimesOut)
 			r := reqs[0]
 			r.OnLost = onLost
@@ -161,7 +161,7 @@ func TestAllowBoundsWaitForHeir(t *testing.T) {
 		{"shut down", heirFails(protocol.ErrPeerShutdown), time.Second, 0, 0},
 		{"held by another", heirKnowsNewerTerm, time.Second, 2 * timing.MinReplicaPause, 0},
 	} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			n, reqs := nodeWithHeir(t, tt.keep)
 			for i, most := range []time.Duration{tt.first, tt.then} {
 				var asks []protocol.Ask
@@ -191,7 +191,7 @@ func TestAllowBoundsWaitForHeir(t *testing.T) {
 
 func TestSyncCheckWaitsForNextHeir(t *testing.T) {
 	for name, keep := range map[string]func(*protocol.Ask, *core.Message){"lost": heirFails(protocol.ErrPeerLost), "unknown sender": heirRejectsSender} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			began := time.Now()
 			n, reqs := nodeWithHeir(t, func(a *protocol.Ask, msg *core.Message) {
 				if time.Since(began) < timing.HeirWait/2 {
@@ -209,7 +209,7 @@ func TestSyncCheckWaitsForNextHeir(t *testing.T) {
 }
 
 func TestOnLostSkipsWaitForLongLostHolder(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		n, _, r := scriptedNode(t, func(ring.Member, *protocol.Ask) error { return protocol.ErrPeerLost })
 		r.OnLost = bucket.Allow
 		check := func() time.Duration {
@@ -238,7 +238,7 @@ func TestHeirOfExitedHolder(t *testing.T) {
 		degraded bool
 	}{{timing.HeirWait / 2, false}, {timing.HeirWait * 3 / 4, false}, {timing.HeirWait * 3 / 2, true}} {
 		for _, together := range []bool{false, true} {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				var began time.Time
 				n, _, r := scriptedNode(t, func(to ring.Member, a *protocol.Ask) error {
 					if time.Since(began) < tt.comes {

@@ -4,18 +4,18 @@ import (
 	"context"
 	"errors"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/protocol"
 )
 
 func TestUnreplicatedSlotIsFreed(t *testing.T) {
 	for _, at := range []string{"a", "b"} {
 		t.Run("at "+at, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				c := clustertest.Start(t, "a", "b")
 				key, l := c.KeyAt("a", "slots"), limit(t, "concurrency 1")
 				r := bucket.Request{
@@ -48,7 +48,7 @@ func reserveSlot(t *testing.T, key, id string) bucket.Request {
 func TestSlotSurvivesLateRenewal(t *testing.T) {
 	for _, at := range []string{"a", "b", "g"} {
 		t.Run("at "+at, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				c := clustertest.StartWith(t, roles(), "a", "b", "g")
 				key := c.KeyAt("a", "slots")
 				check := func(id string, want bool) {
@@ -81,7 +81,7 @@ func TestSlotSurvivesLateRenewal(t *testing.T) {
 func TestLateHeirRollsBackAllLimits(t *testing.T) {
 	for _, at := range []string{"a", "b", "g"} {
 		t.Run("at "+at, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				c := clustertest.StartWith(t, roles(), "a", "b", "g")
 				slots, quota := c.KeyAt("a", "slots"), limit(t, "quota 5")
 				others := []string{c.KeyAt("a", "here"), c.KeyAt("b", "there")}
@@ -110,7 +110,7 @@ func TestLateHeirRollsBackAllLimits(t *testing.T) {
 }
 
 func TestSettleAgainAfterLateHolder(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a", "b")
 		var all []bucket.Settlement
 		for _, key := range []string{c.KeyAt("a", "1"), c.KeyAt("b", "2"), c.KeyAt("a", "3")} {
@@ -140,7 +140,7 @@ func TestSettleAgainAfterLateHolder(t *testing.T) {
 func TestRenewalWaitsForHeir(t *testing.T) {
 	for _, at := range []string{"a", "g"} {
 		for _, renew := range []time.Duration{time.Minute, 0} {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				c := clustertest.StartWith(t, roles(), "a", "b", "g")
 				key := c.KeyAt("a", "slots")
 				time.Sleep(time.Second) // until the heir has all replicas
@@ -160,7 +160,7 @@ func TestRenewalWaitsForHeir(t *testing.T) {
 }
 
 func TestCancelDuringReplication(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a", "b")
 		r := bucket.Request{Key: c.KeyAt("a", "key"), Limit: limit(t, "quota 5"), Cost: 1, Durability: bucket.Sync}
 		gone, cancel := context.WithCancel(t.Context())

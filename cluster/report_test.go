@@ -7,12 +7,12 @@ import (
 	"math/bits"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/cluster/schedule"
 	"github.com/noriahq/noria/ring"
@@ -34,7 +34,7 @@ func reports(t *testing.T, n *cluster.Node, q cluster.Question) []cluster.Report
 
 // At every node, reports show one holder per partition, and counts that add up.
 func TestReports(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.StartWith(t, clustertest.Setup{Config: func(c *cluster.Config) {
 			c.Version = "v-" + c.Name
 			if strings.HasPrefix(c.Name, "g") {
@@ -82,7 +82,7 @@ func TestReports(t *testing.T) {
 }
 
 func TestReportOfUnreachableMemberTimesOut(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a", "b", "c")
 		c.Cut("c")
 		began := time.Now()
@@ -97,7 +97,7 @@ func TestReportOfUnreachableMemberTimesOut(t *testing.T) {
 }
 
 func TestEventsCoverMembershipAndHandoffs(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a", "b")
 		c.Add("c")
 		time.Sleep(3 * time.Second)
@@ -144,7 +144,7 @@ func TestEventsCoverMembershipAndHandoffs(t *testing.T) {
 }
 
 func TestSlowFollowerCountsLostEvents(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a", "b")
 		time.Sleep(time.Second)
 		a := c.Node("a")
@@ -169,7 +169,7 @@ func TestSlowFollowerCountsLostEvents(t *testing.T) {
 }
 
 func TestKeyReport(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a", "b", "c")
 		const key = "tenant:42"
 		for _, r := range reports(t, c.Node("a"), cluster.Question{Key: key}) {
@@ -216,7 +216,7 @@ func TestKeyReport(t *testing.T) {
 
 // Hot keys include checks served by leases and cached denials.
 func TestHotKeys(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a", "b", "c")
 		ctx := context.Background()
 		lent, denied := bucket.Request{
@@ -261,7 +261,7 @@ func TestHotKeys(t *testing.T) {
 
 // Invalid JSON is rejected, and long hot keys are truncated to fit a message.
 func TestReportBounds(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a")
 		a := c.Node("a")
 		asks := []protocol.Ask{{Op: protocol.OpReport, Body: []byte("tell me")}}
@@ -295,7 +295,7 @@ func TestReportBounds(t *testing.T) {
 
 // A report fits into a message however long the tenant names are, and keeps the scheduler's totals.
 func TestReportOfLargeScheduler(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		a := clustertest.Start(t, "a").Node("a")
 		check := func(ctx context.Context, planned []bucket.Request) (schedule.Checked, error) {
 			d, err := a.Check(ctx, planned[0])

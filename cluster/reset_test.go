@@ -5,12 +5,12 @@ import (
 	"errors"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/protocol"
 )
 
@@ -19,7 +19,7 @@ func atHolderAndElsewhere(t *testing.T, test func(t *testing.T, f *budgetCluster
 	t.Helper()
 	for _, name := range []string{"local", "forwarded"} {
 		t.Run(name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				f := startBudgetCluster(t, "a", "b", "c")
 				f.Net.SetLatency(time.Millisecond)
 				key := f.KeyAt("b", "k")

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/internal/timing"
 	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
@@ -19,7 +18,7 @@ import (
 
 // A check waits PeerWait for a silent holder and 0.5 s for a slow one, within its deadline.
 func TestForwardTimeouts(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		const wait = 50 * time.Millisecond
 		for _, tt := range []struct{ deadline, wait, most time.Duration }{
 			{time.Minute, wait, timing.MoveWait},
@@ -50,7 +49,7 @@ func TestForwardTimeouts(t *testing.T) {
 
 func TestSlowRedirectLeavesNextHopFullTimeout(t *testing.T) {
 	for _, takes := range []time.Duration{200 * time.Millisecond, 480 * time.Millisecond, timing.MoveWait} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			n, s, r := scriptedNode(t, func(to ring.Member, a *protocol.Ask) error {
 				if to == "c" {
 					if a.Wait != 50*time.Millisecond || a.Most != timing.MoveWait {
@@ -77,7 +76,7 @@ func TestSlowRedirectLeavesNextHopFullTimeout(t *testing.T) {
 func TestUndecided(t *testing.T) {
 	for _, tt := range []struct{ deadline, took time.Duration }{{time.Hour, 5 * time.Second}, {time.Second, 875 * time.Millisecond}} {
 		for _, rule := range []bucket.OnLost{bucket.Share, bucket.Deny} {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				n, s, r := scriptedNode(t, func(to ring.Member, a *protocol.Ask) error {
 					a.Answer = protocol.Answer{Status: protocol.NotHolder, Holder: to, Term: 9}
 					return nil
@@ -101,7 +100,7 @@ func TestUndecided(t *testing.T) {
 
 // Backoffs grow to most of a second, but must not use up the end of HolderWait.
 func TestHolderArrivesJustBeforeDeadline(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var began time.Time
 		n, _, r := scriptedNode(t, func(to ring.Member, a *protocol.Ask) error {
 			if time.Since(began) < timing.HolderWait-2*timing.PeerWait {
@@ -127,7 +126,7 @@ func TestMovingPartition(t *testing.T) {
 		rule        bucket.OnLost
 		least, most time.Duration
 	}{{bucket.Allow, timing.MoveWait, timing.MoveWait}, {bucket.Deny, arrives, arrives + 2*maxBackoffStep}} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			var began time.Time
 			n, _, r := scriptedNode(t, func(to ring.Member, a *protocol.Ask) error {
 				switch {
@@ -151,7 +150,7 @@ func TestMovingPartition(t *testing.T) {
 }
 
 func TestWaitingIsBounded(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		n, _, r := scriptedNode(t, func(_ ring.Member, a *protocol.Ask) error { a.Unsent = true; return protocol.ErrPeerSilent })
 		n.peers.Waiters().Count.Store(maxWaiting - 1)
 		go func() { _, _ = n.Check(t.Context(), r) }()
@@ -168,7 +167,7 @@ func TestWaitingIsBounded(t *testing.T) {
 }
 
 func TestRetriesSlowDownWithRoundTrips(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		n, s, r := scriptedNode(t, func(to ring.Member, a *protocol.Ask) error { return respondNotHolder(a, to) })
 		n.peers.SetSlowRoundTrip(2500 * time.Millisecond)
 		if d, err := n.Check(t.Context(), r); err != nil || !d.Undecided || s.requestCount() > 16 {

@@ -5,10 +5,10 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/internal/timing"
 	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
@@ -52,7 +52,7 @@ func respondNotHolder(a *protocol.Ask, to ring.Member) error {
 
 // Each check sends its first request, one before OnLost applies, and one before it gives up.
 func TestWaitingChecksShareOneProbe(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		const count = 500
 		n, s, r := scriptedNode(t, func(to ring.Member, a *protocol.Ask) error { return respondNotHolder(a, to) })
 		began := time.Now()
@@ -71,7 +71,7 @@ func TestWaitingChecksShareOneProbe(t *testing.T) {
 func TestProbeReleasesParkedChecks(t *testing.T) {
 	for name, successor := range map[string]ring.Member{"the holder resumes": "b", "another takes over": "c"} {
 		t.Run(name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				var recovers time.Time
 				n, _, r := scriptedNode(t, func(to ring.Member, a *protocol.Ask) error {
 					switch {
@@ -96,7 +96,7 @@ func TestProbeReleasesParkedChecks(t *testing.T) {
 
 // Probes for partitions that stay unavailable must not make a check miss its own.
 func TestParkedCheckRetriesBeforeGivingUp(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var lucky string
 		var arrives time.Time
 		n, _, r := scriptedNode(t, func(to ring.Member, a *protocol.Ask) error {
@@ -121,7 +121,7 @@ func TestParkedCheckRetriesBeforeGivingUp(t *testing.T) {
 
 // A holder forgets which partitions are awaited when its view changes.
 func TestParkedChecksRetryAfterViewChange(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		const count = 200
 		var changes time.Time
 		var mu sync.Mutex

@@ -3,10 +3,10 @@ package cluster
 import (
 	"context"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/cluster/internal/holds"
 	"github.com/noriahq/noria/cluster/protocol"
@@ -19,7 +19,7 @@ import (
 // A holder may confirm a refund and crash before replicating it. The next holder's inquiry triggers
 // one resend; until then the take is open.
 func TestRefundIsRepeatedForInquiry(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		n, s, r := scriptedNode(t, func(to ring.Member, a *protocol.Ask) error { return respondAllowed(a, to) })
 		done := holds.Refund{Hold: 7, Check: protocol.Check{Partition: n.peers.View().Table.Partition(ring.Hash(r.Key)), Request: r}}
 		n.refunds.Confirm(n.self.now(), done)

@@ -5,13 +5,13 @@ import (
 	"slices"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
 )
@@ -63,7 +63,7 @@ func TestStalledCheckIsChargedOnce(t *testing.T) {
 		"long stall with an ID": {bucket.HoldFor + time.Second, "call", true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				var hasLost, hasStalled atomic.Bool
 				stall := func(_ protocol.AnswerStatus, err error) {
 					if err != nil && !hasStalled.Swap(true) {

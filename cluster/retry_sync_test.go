@@ -5,12 +5,12 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 // budgetCalls makes calls under ample budgets, and expects holders to admit them all.
@@ -89,7 +89,7 @@ func TestSlowHolderRejectsNoSyncCall(t *testing.T) {
 	} {
 		for _, rule := range []bucket.OnLost{bucket.Share, bucket.Deny} {
 			t.Run(fmt.Sprint(name, " ", rule), func(t *testing.T) {
-				bubble.Test(t, func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
 					c := clustertest.StartWith(t, roles(), "a", "b", "c", "g")
 					c.Net.SetLatency(time.Millisecond)
 					b := &budgetCalls{t: t, c: c, limit: limit(t, "quota 1000000 per month from day 15"), rule: rule}

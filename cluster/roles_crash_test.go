@@ -4,12 +4,12 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 // A fast rollout that kills its pods can remove all holders before a new pod is promoted. A killed
@@ -20,7 +20,7 @@ func TestRolloutKillsAllHolders(t *testing.T) {
 	for _, phase := range []time.Duration{0, 300 * time.Millisecond, 600 * time.Millisecond} {
 		for _, missesExit := range []bool{false, true} {
 			t.Run(fmt.Sprintf("after %v, a gateway misses an exit: %t", phase, missesExit), func(t *testing.T) {
-				bubble.Test(t, func(t *testing.T) { killAllHolders(t, phase, missesExit) })
+				synctest.Test(t, func(t *testing.T) { killAllHolders(t, phase, missesExit) })
 			})
 		}
 	}

@@ -6,13 +6,13 @@ import (
 	"slices"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -91,7 +91,7 @@ func TestClusterChoosesHolders(t *testing.T) {
 	testtier.Slow(t)
 	for _, tc := range []struct{ nodes, fixed, want int }{{1, 0, 1}, {3, 0, 3}, {7, 0, 7}, {12, 0, 7}, {6, 3, 3}, {12, 9, 9}} {
 		t.Run(fmt.Sprintf("%d nodes, Holders %d", tc.nodes, tc.fixed), func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				c := startAutoCluster(t, numbered("n", tc.nodes), func(c *cluster.Config) { c.Holders = tc.fixed })
 				if got := withRole(c, cluster.RoleHolder); len(got) != tc.want {
 					t.Errorf("the holders are %v, want %d", got, tc.want)
@@ -106,7 +106,7 @@ func TestClusterChoosesHolders(t *testing.T) {
 
 func TestNodesThatStartTogetherChooseSeven(t *testing.T) {
 	testtier.Slow(t)
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var (
 			mu    sync.Mutex
 			seeds []string // guarded by mu
@@ -132,7 +132,7 @@ func TestNodesThatStartTogetherChooseSeven(t *testing.T) {
 
 func TestEachHolderHandsOffToOneSuccessor(t *testing.T) {
 	testtier.Slow(t)
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := startAutoCluster(t, numbered("old", 10), nil)
 		spendQuotas(t, c, "old09")
 		holders, before := withRole(c, cluster.RoleHolder), targetsAt(c, "old09")
@@ -163,7 +163,7 @@ func TestEachHolderHandsOffToOneSuccessor(t *testing.T) {
 // Leaving holders wait for replacements, although those start late and keep gossip unsettled.
 func TestLeavingHoldersWaitForRollout(t *testing.T) {
 	testtier.Slow(t)
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := startAutoCluster(t, numbered("old", 14), nil)
 		holders, fresh := withRole(c, cluster.RoleHolder), numbered("new", 24)
 		var leaving sync.WaitGroup
@@ -194,7 +194,7 @@ func TestLeavingHoldersWaitForRollout(t *testing.T) {
 // A ready node starts the next wave of a rollout, which would take the CPU time that handoffs need.
 func TestNewNodeIsReadyOnlyAfterSuccessions(t *testing.T) {
 	testtier.Slow(t)
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := startAutoCluster(t, numbered("old", 10), nil)
 		var leaving sync.WaitGroup
 		var leavers []*cluster.Node
@@ -217,7 +217,7 @@ func TestNewNodeIsReadyOnlyAfterSuccessions(t *testing.T) {
 
 func TestShortDrainTimeoutKeepsSuccessors(t *testing.T) {
 	testtier.Slow(t)
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := startAutoCluster(t, numbered("old", 10), nil)
 		spendQuotas(t, c, "old09")
 		holders, fresh := withRole(c, cluster.RoleHolder), numbered("new", 7)
@@ -236,7 +236,7 @@ func TestShortDrainTimeoutKeepsSuccessors(t *testing.T) {
 // StatefulSet pods return under names that their successors still use as ring positions.
 func TestRestartsUnderSameNames(t *testing.T) {
 	testtier.Slow(t)
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		names := numbered("n", 9)
 		c := startAutoCluster(t, names, nil)
 		spendQuotas(t, c, "n08")
@@ -257,7 +257,7 @@ func TestRestartsUnderSameNames(t *testing.T) {
 // Fixed-role holders name no successor, so they wait for promotions.
 func TestLastHoldersWaitForCandidates(t *testing.T) {
 	testtier.Slow(t)
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		fixed := numbered("a", 7)
 		c := startAutoCluster(t, append(slices.Clone(fixed), "x", "y"), func(c *cluster.Config) {
 			if slices.Contains(fixed, c.Name) {
@@ -275,7 +275,7 @@ func TestLastHoldersWaitForCandidates(t *testing.T) {
 
 func TestLostHolderIsReplaced(t *testing.T) {
 	testtier.Slow(t)
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := startAutoCluster(t, numbered("n", 10), nil)
 		spendQuotas(t, c, "n09")
 		c.Kill("n03")
@@ -293,7 +293,7 @@ func TestMinorityPromotesNoHolders(t *testing.T) {
 	testtier.Slow(t)
 	for _, holders := range []int{0, 2} {
 		t.Run(fmt.Sprint(holders, " holders"), func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				seed := ""
 				c := startAutoCluster(t, numbered("n", 16), func(c *cluster.Config) {
 					if c.Name == "n15" {
@@ -325,7 +325,7 @@ func TestMinorityPromotesNoHolders(t *testing.T) {
 func TestCandidatesBootstrapAfterAllHoldersAreForgotten(t *testing.T) {
 	testtier.Slow(t)
 	testtier.SkipUnderRace(t)
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := startAutoCluster(t, numbered("n", 10), nil)
 		var lost []ring.Member
 		holders := withRole(c, cluster.RoleHolder)
@@ -352,7 +352,7 @@ func TestCandidatesBootstrapAfterAllHoldersAreForgotten(t *testing.T) {
 
 func TestCandidatesReplaceExitedHolders(t *testing.T) {
 	testtier.Slow(t)
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := startAutoCluster(t, numbered("n", 10), nil)
 		for _, name := range withRole(c, cluster.RoleHolder) {
 			c.Kill(name)
@@ -369,7 +369,7 @@ func TestCandidatesReplaceExitedHolders(t *testing.T) {
 // Nodes on other hosts are promoted until losing the first host leaves a quorum.
 func TestLostHostLeavesQuorum(t *testing.T) {
 	testtier.Slow(t)
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		first := numbered("a", 5)
 		c := startAutoCluster(t, first, func(c *cluster.Config) { c.FailureDomain = c.Name[:1] })
 		c.Add(slices.Concat(numbered("b", 4), numbered("c", 4))...)
@@ -388,7 +388,7 @@ func TestLostHostLeavesQuorum(t *testing.T) {
 
 func TestLowKeyCapacityAddsHolders(t *testing.T) {
 	testtier.Slow(t)
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := startAutoCluster(t, numbered("n", 14), func(c *cluster.Config) { c.MaxKeys = 1000 })
 		for i := range 5800 {
 			r := bucket.Request{Key: fmt.Sprint("k", i), Limit: limit(t, "quota 3"), Cost: 1}
@@ -417,7 +417,7 @@ func TestHoldersKilledInQuickSuccession(t *testing.T) {
 	for pause, bound := range map[time.Duration]time.Duration{
 		600 * time.Millisecond: 5 * time.Second, 900 * time.Millisecond: 3 * time.Second,
 	} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			c := startAutoCluster(t, numbered("a", 8), nil)
 			c.Add(numbered("b", 8)...)
 			settleRoles(c)

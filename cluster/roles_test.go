@@ -9,13 +9,13 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 // A gateway is a member that holds no partitions and forwards its checks. Fence is how long a node
@@ -77,7 +77,7 @@ func TestBadRole(t *testing.T) {
 }
 
 func TestGatewaysForwardAndHoldNothing(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.StartWith(t, roles(), "a", "g1", "b", "g2", "c", "g3")
 		if got := c.Spend("user", limit(t, "quota 100"), 600); got != 100 {
 			t.Errorf("%d of a quota of 100 spent over holders and gateways", got)
@@ -99,7 +99,7 @@ func TestGatewaysForwardAndHoldNothing(t *testing.T) {
 
 func TestGatewayChurnAffectsNeitherRingNorQuorum(t *testing.T) {
 	testtier.Slow(t)
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.StartWith(t, roles(), "a", "b", "c")
 		before, err := c.Node("a").Where("user")
 		if err != nil {
@@ -138,7 +138,7 @@ func TestGatewayChurnAffectsNeitherRingNorQuorum(t *testing.T) {
 
 // A gateway without holders is not ready, but applies on_lost.
 func TestGatewaysAlone(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.StartWith(t, roles())
 		c.Launch("g1")
 		c.Launch("g2")
@@ -181,7 +181,7 @@ func TestSharesOfGateways(t *testing.T) {
 	testtier.Slow(t)
 	testtier.SkipUnderRace(t)
 	t.Parallel()
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.StartWith(t, roles(), "a", "b", "c", "g1", "g2", "g3")
 		l := limit(t, "60/s burst 100")
 		c.Spend("user", l, 12)
@@ -214,7 +214,7 @@ func hostsOf(t *testing.T, c *clustertest.Cluster, name string) []string {
 }
 
 func TestRestartInAnotherRoleKeepsSpend(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var gateways string
 		setup := clustertest.Setup{Config: func(c *cluster.Config) {
 			if strings.Contains(gateways, c.Name) {
@@ -249,7 +249,7 @@ func TestRestartInAnotherRoleKeepsSpend(t *testing.T) {
 
 func TestDepartedGatewayIsNeverMissing(t *testing.T) {
 	testtier.Slow(t)
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		holders, gateways := names(7), []string{"g1", "g2", "g3"}
 		c := clustertest.StartWith(t, roles(), append(names(7), gateways...)...)
 		for _, g := range gateways {

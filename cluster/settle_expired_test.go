@@ -3,11 +3,11 @@ package cluster_test
 import (
 	"fmt"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/testtier"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 // An expired reservation can be settled, once, after its key has moved or was loaded from the journal.
@@ -28,7 +28,7 @@ func TestLateSettlementSurvives(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				f := startBudgetCluster(t, "a", "b", "c")
 				for k := range budgetKeys {
 					r := bucket.Request{

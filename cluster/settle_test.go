@@ -5,12 +5,12 @@ import (
 	"fmt"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 // Under bucket.Share, a node that cannot reach a key's holder admits its share, an equal fraction
@@ -18,7 +18,7 @@ import (
 
 func TestTimedOutReservationIsRefunded(t *testing.T) {
 	for _, all := range []bool{false, true} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			c := clustertest.Start(t, "a", "b")
 			key, l := c.KeyAt("b", "late"), bucket.Limit{Burst: 10_000}
 			a, ctx := c.Node("a"), context.Background()
@@ -58,7 +58,7 @@ func TestReservationsOfSharesAreSettled(t *testing.T) {
 		"elsewhere": {2 * time.Second, "b"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				c := clustertest.Start(t, "a", "b", "c")
 				key, l, ctx := c.KeyAt("b", "late"), limit(t, "1000/s burst 100000"), context.Background()
 				began := time.Now()
@@ -115,7 +115,7 @@ func TestSyncSettlementSurvivesHolder(t *testing.T) {
 		for _, at := range []string{"the holder", "another node"} {
 			for _, hasMoved := range []bool{false, true} {
 				t.Run(fmt.Sprint(cost, " at ", at, ", moved ", hasMoved), func(t *testing.T) {
-					bubble.Test(t, func(t *testing.T) {
+					synctest.Test(t, func(t *testing.T) {
 						if left := settleAndKill(t, cost, at == "the holder", hasMoved); left != 1000-cost {
 							t.Errorf("%d tokens are left, want %d", left, 1000-cost)
 						}

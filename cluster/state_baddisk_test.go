@@ -13,7 +13,6 @@ import (
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 // spend charges every test key with sync durability. If a failover loses a bucket, ColdStart
@@ -29,7 +28,7 @@ const (
 func forEachDiskFault(t *testing.T, test func(*testing.T, diskFault)) {
 	t.Helper()
 	for _, fault := range []diskFault{hungDisk, fullDisk} {
-		t.Run(string(fault), func(t *testing.T) { bubble.Test(t, func(t *testing.T) { test(t, fault) }) })
+		t.Run(string(fault), func(t *testing.T) { synctest.Test(t, func(t *testing.T) { test(t, fault) }) })
 	}
 }
 

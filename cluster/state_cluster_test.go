@@ -4,13 +4,13 @@ import (
 	"context"
 	"path/filepath"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/snapshot"
 )
 
@@ -45,7 +45,7 @@ func reopen(t *testing.T, s clustertest.Setup) clustertest.Setup {
 
 func TestQuotaSurvivesClusterRestart(t *testing.T) {
 	testtier.Slow(t)
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		setup := reopen(t, saving(t, t.TempDir()))
 		quota := bucket.Limit{Burst: 100}
 		keys := []string{"k/0", "k/1", "k/2", "k/3", "k/4", "k/5", "k/6", "k/7"}
@@ -71,7 +71,7 @@ func TestQuotaSurvivesClusterRestart(t *testing.T) {
 // Unused keys stay full, and do not count as lost.
 func TestHoldersRestartWhileGatewayRuns(t *testing.T) {
 	testtier.Slow(t)
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		setup := reopen(t, saving(t, t.TempDir()))
 		config := setup.Config
 		setup.Config = func(c *cluster.Config) {
@@ -101,7 +101,7 @@ func TestHoldersRestartWhileGatewayRuns(t *testing.T) {
 
 // Only the last 20 ms are lost. IDs from the last two minutes are charged once.
 func TestQuotaSurvivesClusterCrash(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		setup := reopen(t, saving(t, t.TempDir()))
 		quota := bucket.Limit{Burst: 100}
 		c := clustertest.StartWith(t, setup, "a", "b", "c")
@@ -137,7 +137,7 @@ func takeWithID(t *testing.T, n *cluster.Node, key string, l bucket.Limit) {
 }
 
 func TestLiveBucketsSupersedeSavedOnes(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		setup := reopen(t, saving(t, t.TempDir()))
 		quota := bucket.Limit{Burst: 100}
 		c := clustertest.StartWith(t, setup, "a", "b", "c")
@@ -163,7 +163,7 @@ func TestLiveBucketsSupersedeSavedOnes(t *testing.T) {
 // The cluster restarts from saved replicas, which supersede the late node's own files.
 func TestRestartWithOneNodeLate(t *testing.T) {
 	testtier.Slow(t)
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		setup := reopen(t, saving(t, t.TempDir()))
 		quota := bucket.Limit{Burst: 100}
 		c := clustertest.StartWith(t, setup, "a", "b", "c")

@@ -10,13 +10,13 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/snapshot"
 )
 
@@ -204,7 +204,7 @@ func TestJournalSurvivesClusterCrash(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				f := startBudgetCluster(t, "a", "b", "c")
 				for _, node := range []string{"a", "b", "c"} {
 					f.spend(node, bucket.Empty)
@@ -220,7 +220,7 @@ func TestJournalSurvivesClusterCrash(t *testing.T) {
 
 func TestChargeSurvivesClusterCrash(t *testing.T) {
 	testtier.Slow(t)
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := startBudgetCluster(t, "a", "b", "c")
 		for _, name := range f.Names() {
 			r := bucket.Request{Key: f.KeyAt(name, "k"), Limit: monthly(), Cost: 70, Durability: bucket.Sync}
@@ -237,7 +237,7 @@ func TestChargeSurvivesClusterCrash(t *testing.T) {
 
 func TestFailedJournalRejectsSyncAndRecovers(t *testing.T) {
 	testtier.Slow(t)
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := startBudgetCluster(t, "a", "b", "c")
 		f.spend("a", bucket.Empty)
 		obstacle := filepath.Join(f.dirs, "b", "buckets.new")
@@ -267,7 +267,7 @@ func TestFailedJournalRejectsSyncAndRecovers(t *testing.T) {
 // The first node becomes ready, but decides nothing until the second starts.
 func TestOrderedStartWaitsForQuorum(t *testing.T) {
 	testtier.Slow(t)
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := startBudgetCluster(t, "a", "b", "c")
 		f.spend("a", bucket.Full)
 		founded := f.Node("a").Status().State.Founded
@@ -290,7 +290,7 @@ func TestOrderedStartWaitsForQuorum(t *testing.T) {
 // The missing node has the only other copy of the lost disk's keys.
 func TestEmptyNodeDoesNotCompleteQuorum(t *testing.T) {
 	testtier.Slow(t)
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := startBudgetCluster(t, "a", "b", "c")
 		f.spend("a", bucket.Full)
 		f.kill("a", "b", "c")
@@ -311,7 +311,7 @@ func TestEmptyNodeDoesNotCompleteQuorum(t *testing.T) {
 func TestRestartWaitsForLastSurvivor(t *testing.T) {
 	testtier.Long(t)
 	testtier.SkipUnderRace(t)
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := startBudgetCluster(t, "a", "b", "c")
 		for _, node := range []string{"a", "b", "c"} {
 			time.Sleep(3 * time.Second)
@@ -332,7 +332,7 @@ func TestRestartWaitsForLastSurvivor(t *testing.T) {
 // The last survivor decides nothing, so the other two have all the spend.
 func TestLastSurvivorIsNoQuorum(t *testing.T) {
 	testtier.Slow(t)
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := startBudgetCluster(t, "a", "b", "c")
 		for _, node := range []string{"a", "b"} {
 			f.spendAll("c")
@@ -350,7 +350,7 @@ func TestLastSurvivorIsNoQuorum(t *testing.T) {
 
 func TestDamagedVotersFileRequiresReadmission(t *testing.T) {
 	testtier.Slow(t)
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := startBudgetCluster(t, "a", "b", "c")
 		f.spendAll("a")
 		f.kill("a", "b", "c")
@@ -371,7 +371,7 @@ func TestDamagedVotersFileRequiresReadmission(t *testing.T) {
 func TestScaleDownToOne(t *testing.T) {
 	testtier.Long(t)
 	testtier.SkipUnderRace(t)
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		names := strings.Fields("a b c d e f g h i j k l")
 		f := startBudgetCluster(t, names...)
 		f.spendAll("a")
@@ -400,7 +400,7 @@ func TestOpenReservationKeepsRefund(t *testing.T) {
 	testtier.Slow(t)
 	for name, down := range map[string][]string{"one killed": {"b"}, "all killed": {"a", "b", "c"}} {
 		t.Run(name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				f := startBudgetCluster(t, "a", "b", "c")
 				f.reserveAll()
 				f.spend("a", bucket.Empty)
@@ -417,7 +417,7 @@ func TestOpenReservationKeepsRefund(t *testing.T) {
 
 func TestSecondCopyKeepsSettlements(t *testing.T) {
 	testtier.Slow(t)
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := startBudgetCluster(t, "a", "b", "c")
 		f.reserveAll()
 		f.killAndForget("b", "c")
@@ -440,7 +440,7 @@ func TestUnknownSpendingReturns(t *testing.T) {
 		"after a restart":  func(f *budgetCluster) { f.kill("a"); f.Add("a"); f.Add("b", "c") },
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				f := startBudgetCluster(t, "a", "b", "c")
 				f.spend("a", bucket.Empty)
 				f.killAndForget("b", "c")
@@ -460,7 +460,7 @@ func TestUnknownSpendingReturns(t *testing.T) {
 
 func TestSpendIsSummedAfterNetworkPartition(t *testing.T) {
 	testtier.Slow(t)
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		names := []string{"a", "b", "c", "d", "e"}
 		f := startBudgetCluster(t, names...)
 		f.spend("a", bucket.Empty)
@@ -483,7 +483,7 @@ func TestSpendIsSummedAfterNetworkPartition(t *testing.T) {
 // A node with an empty disk bootstraps a second cluster, into which the old files merge.
 func TestSecondClusterSpendIsSummed(t *testing.T) {
 	testtier.Slow(t)
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := startBudgetCluster(t, "a", "b", "c")
 		f.spend("a", bucket.Full)
 		f.kill("a", "b", "c")
@@ -504,7 +504,7 @@ func TestSecondClusterSpendIsSummed(t *testing.T) {
 // After two disks are lost, every node reports unknown spend until it is written off.
 func TestBeginAnew(t *testing.T) {
 	testtier.Slow(t)
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := startBudgetCluster(t, "a", "b", "c")
 		f.spend("a", bucket.Empty)
 		f.kill("b", "c")

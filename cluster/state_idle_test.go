@@ -4,11 +4,11 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/snapshot"
 )
 
@@ -29,7 +29,7 @@ func lastWritten(t *testing.T, dirs, name string) snapshot.Info {
 
 // The files still count as current, and each of the two has all buckets.
 func TestIdleNodeWritesNothing(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		dirs, quota := t.TempDir(), bucket.Limit{Burst: 100}
 		setup := reopen(t, saving(t, dirs))
 		c := clustertest.StartWith(t, setup, "a")
@@ -57,7 +57,7 @@ func TestIdleNodeWritesNothing(t *testing.T) {
 }
 
 func TestReplicasAreSaved(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		dirs := t.TempDir()
 		c := clustertest.StartWith(t, saving(t, dirs), "a")
 		c.Spend("k", bucket.Limit{Burst: 100}, 1)

@@ -6,12 +6,12 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 // An undecided check is rejected because its charge could not be confirmed, not because of its
@@ -20,7 +20,7 @@ import (
 // If the holder's or heir's journal fails, a sync check is immediately undecided and costs nothing.
 func TestFailedJournalFailsFast(t *testing.T) {
 	testtier.Slow(t)
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := startBudgetCluster(t, "a", "b", "c")
 		f.spend("a", bucket.Empty)
 		obstacle := filepath.Join(f.dirs, "b", "buckets.new")
@@ -63,7 +63,7 @@ func TestFailedJournalFailsFast(t *testing.T) {
 func TestShortJournalDefersSnapshot(t *testing.T) {
 	testtier.Slow(t)
 	testtier.SkipUnderRace(t)
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		dirs, quota := t.TempDir(), bucket.Limit{Burst: 100}
 		setup := reopen(t, saving(t, dirs))
 		c := clustertest.StartWith(t, setup, "a")

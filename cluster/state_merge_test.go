@@ -6,12 +6,12 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 // Spend diverges if two groups of nodes each decide a key, as after one forgets the other (drops it
@@ -77,7 +77,7 @@ func TestDivergedSpendIsSummedOnMerge(t *testing.T) {
 		}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				f := startWithShortForgetAfter(t, []string{"a", "b", "c", "d", "e"}[:c.nodes]...)
 				f.spendAll("a")
 				c.run(f)
@@ -92,7 +92,7 @@ func TestDivergedSpendIsSummedAfterCrashes(t *testing.T) {
 	testtier.SkipUnderRace(t)
 	for _, names := range [][]string{{"a", "b", "c"}, {"a", "b", "c", "d", "e"}} {
 		t.Run(fmt.Sprint(len(names), " nodes"), func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				f := startBudgetCluster(t, names...)
 				f.spendAll("a")
 				f.divergeByCrashes(names[len(names)/2:], names[:len(names)/2]...)
@@ -172,7 +172,7 @@ func (f *budgetCluster) bootstrapSecondCluster() {
 // The stateless node is isolated while one of its heirs is dead, so both have a diverged copy.
 func TestNodeWithoutStateAddsOnce(t *testing.T) {
 	testtier.Long(t)
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := startBudgetCluster(t, "a", "c", "d", "e")
 		f.keys, f.stateless = 120, "b"
 		f.Add("b")
@@ -195,7 +195,7 @@ func TestNodeWithoutStateAddsOnce(t *testing.T) {
 func TestLargePartitionsAreAdded(t *testing.T) {
 	testtier.Long(t)
 	testtier.SkipUnderRace(t)
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := startBudgetClusterWith(t, 16, forgetAfter, "a", "b", "c", "d")
 		f.keys = 2400 // over 256 records per partition
 		f.spendAll("a")
@@ -207,7 +207,7 @@ func TestLargePartitionsAreAdded(t *testing.T) {
 // If a partition is lost again before recovery, the spend before both losses is summed.
 func TestSecondLossIsAdded(t *testing.T) {
 	testtier.Slow(t)
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := startBudgetCluster(t, "a", "b", "c", "d", "e", "f", "g")
 		for _, pair := range [][]string{{"f", "g"}, {"d", "e"}} {
 			f.spendAll("a")
@@ -230,7 +230,7 @@ func TestSpendIsExactAfterRandomDivergence(t *testing.T) {
 	testtier.SkipUnderRace(t)
 	for seed := range *budgetSeeds {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				rng := rand.New(rand.NewPCG(seed, 43))
 				names := []string{"a", "b", "c", "d", "e"}[:3+seed%3]
 				f := startWithShortForgetAfter(t, names...)

@@ -5,11 +5,11 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/testtier"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 // A claim is a node's request for the partitions assigned to it. bucket.Empty rejects keys whose
@@ -41,7 +41,7 @@ func TestOverlappingStopsLoseNothing(t *testing.T) {
 	testtier.SkipUnderRace(t)
 	for seed := range *budgetSeeds {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				rng := rand.New(rand.NewPCG(seed, 43))
 				names := []string{"a", "b", "c", "d", "e"}[:3+2*(seed%2)]
 				f := startBudgetClusterWith(t, 1024, 0, names...)
@@ -64,7 +64,7 @@ func TestOverlappingStopsLoseNothing(t *testing.T) {
 func TestRestartWithAllPartitions(t *testing.T) {
 	testtier.Slow(t)
 	testtier.SkipUnderRace(t)
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := startBudgetClusterWith(t, 0, 0, "a", "b")
 		f.spend("a", bucket.Empty)
 		f.Leave("a")

@@ -3,15 +3,15 @@ package cluster_test
 import (
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 func TestBusyServiceIsWarnedAndStaysReady(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		n := clustertest.StartWith(t, clustertest.Setup{Config: func(c *cluster.Config) { c.Embedded = true }}, "a").Node("a")
 		n.PlantRunQueueDelay(time.Second)
 		if s := n.Status(); !s.Ready || s.Impaired != "" || !strings.Contains(strings.Join(s.Warnings, ""), "the service's goroutines") {

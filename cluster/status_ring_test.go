@@ -4,10 +4,10 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/gossip"
 	"github.com/noriahq/noria/cluster/internal/peers"
 )
@@ -24,7 +24,7 @@ func ringWarning(n *cluster.Node) string {
 
 // Both sides report a mismatch while it lasts, and log it once. Other membership changes report none.
 func TestOtherRingLibraryIsReported(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var logs nodeLogs
 		c := clustertest.StartWith(t, logs.setup(func(c *cluster.Config) {
 			c.Embedded = true

@@ -6,8 +6,6 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
-
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 func TestOnlyLastingRunQueueDelayWarns(t *testing.T) {
@@ -29,7 +27,7 @@ func TestOnlyLastingRunQueueDelayWarns(t *testing.T) {
 		{"throttled", []phase{{6, 80 * ms, 0}}, "wait 80ms"},
 		{"recovered", []phase{{30, 0, time.Second}, {6, 0, 0}}, ""},
 	} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			var p runQueueProbe
 			ticks, yields := make(chan struct{}), make(chan time.Duration)
 			ctx, cancel := context.WithCancel(t.Context())

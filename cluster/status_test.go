@@ -2,11 +2,11 @@ package cluster_test
 
 import (
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/core"
 )
 
@@ -15,7 +15,7 @@ import (
 // ones are kept but not served, and Exposed ones lack a full replica.
 
 func TestStatsAgreeAcrossNodes(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a", "b")
 		c.Net.SetLatency(200 * time.Microsecond)
 		first := c.Node("a").Stats().Partitions
@@ -67,7 +67,7 @@ func TestStatsAgreeAcrossNodes(t *testing.T) {
 }
 
 func TestIsolatedNodeReportsLagAndFencing(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a", "b", "c")
 		key := c.KeyAt("a", "k")
 		c.Cut("a")
@@ -88,7 +88,7 @@ func TestIsolatedNodeReportsLagAndFencing(t *testing.T) {
 }
 
 func TestStatusShowsPolicyMismatch(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a", "b", "c")
 		disagree := func(want int, policy string) {
 			t.Helper()

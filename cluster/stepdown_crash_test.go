@@ -4,11 +4,11 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/testtier"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 // A holder whose journal fails steps down: it gives up its partitions, but remains a member.
@@ -20,7 +20,7 @@ func TestSettlementsDuringStepDownSurviveCrash(t *testing.T) {
 	testtier.Long(t)
 	for delay := 40 * time.Millisecond; delay < 232*time.Millisecond; delay += 4 * time.Millisecond {
 		t.Run(delay.String(), func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				f := startBudgetCluster(t, "a", "b", "c")
 				f.spend("a", bucket.Empty)
 				obstacle := filepath.Join(f.dirs, "b", "buckets.new")

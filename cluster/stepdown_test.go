@@ -2,12 +2,12 @@ package cluster_test
 
 import (
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 // A holder with a bad disk or link steps down by giving up its partitions. bucket.Empty rejects
@@ -26,7 +26,7 @@ func TestStepDownLeavesTwoCopies(t *testing.T) {
 		"broken link": {func(f *budgetCluster) func() { f.BreakLink("a", "b", clustertest.Drop); return f.Heal }, false},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				f := startBudgetCluster(t, "a", "b", "c")
 				f.spendAll("c")
 				repair := c.fault(f)
@@ -61,7 +61,7 @@ func TestStepDownLeavesTwoCopies(t *testing.T) {
 // The files of nodes that left earlier lack the last node's spend, and never pass for complete.
 func TestLeaversCopiesAreOutdated(t *testing.T) {
 	testtier.Slow(t)
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := startBudgetCluster(t, "a", "b", "c")
 		for _, name := range f.Names() {
 			f.spendAll("c")

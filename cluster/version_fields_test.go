@@ -9,12 +9,12 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/lease"
 	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/cluster/snapshot"
@@ -76,7 +76,7 @@ func (f *filteredTransport) Answer(from ring.Member, asks []protocol.Ask) {
 func forEachMix(t *testing.T, test func(t *testing.T, configure func(*cluster.Config))) {
 	for name, filter := range map[string]fieldFilter{"this release": nil, "d8c31b6a": withDuplicates} {
 		t.Run(name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				test(t, func(c *cluster.Config) {
 					c.Ring.Partitions = 32
 					if filter != nil {
@@ -205,7 +205,7 @@ func (u unreadablePeer) Ask(a *protocol.Ask) {
 }
 
 func TestUnreadableResponseIsReportedAndRefunded(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.StartWith(t, clustertest.Setup{Config: func(c *cluster.Config) {
 			c.Ring.Partitions, c.Transport = 32, unreadableTransport{c.Transport}
 		}}, "a", "b")

@@ -6,11 +6,11 @@ import (
 	"log/slog"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/cluster/gossip"
 	"github.com/noriahq/noria/cluster/protocol"
@@ -20,7 +20,7 @@ import (
 const upgradeAdvice = "upgrade all nodes to release d8c31b6a first"
 
 func TestJoiningOlderClusterFailsWithAdvice(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		net, params := clustertest.Start(t).Net, ring.Params{Partitions: 32}
 		seed, host := net.Host(), net.Host()
 		seedTransport, err := net.Transport(seed + ":7946")
@@ -55,7 +55,7 @@ func tell(n *cluster.Node, body []byte) protocol.Answer {
 
 // 39e4be8f announces the same versions as d8c31b6a, but does not describe its copies.
 func TestUndescribedCopyIsRejectedWithAdvice(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var log bytes.Buffer
 		a := clustertest.StartWith(t, clustertest.Setup{Config: func(c *cluster.Config) {
 			c.Logger = slog.New(slog.NewTextHandler(&log, &slog.HandlerOptions{Level: slog.LevelError}))
@@ -75,7 +75,7 @@ func TestUndescribedCopyIsRejectedWithAdvice(t *testing.T) {
 // d8c31b6a may briefly send the layout of state files to a member that has restarted. Only that
 // request fails, and not its batch or the connection.
 func TestUntaggedMessageIsRejectedAlone(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a", "b")
 		conn, msg := c.Node("a").PeerView().Member("b").Conn, core.Message{Kind: core.Beat}
 		untagged, tagged := protocol.NewAsk(), protocol.NewAsk()

@@ -3,13 +3,12 @@ package clock
 import (
 	"runtime"
 	"testing"
+	"testing/synctest"
 	"time"
-
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 func TestFollowsSynctestClock(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		base := time.Now()
 		c := New(base)
 		for i := range 1000 {
@@ -44,7 +43,7 @@ func (h *fakeHost) uptime() (time.Duration, bool) {
 }
 
 func TestFirstReadingAfterResumeCountsSuspension(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		base, host := time.Now(), &fakeHost{booted: time.Now().Add(-time.Hour), suspended: time.Minute}
 		c := newClock(base, host.wall, host.uptime)
 		for range 4 {
@@ -58,7 +57,7 @@ func TestFirstReadingAfterResumeCountsSuspension(t *testing.T) {
 }
 
 func TestClockStepOrPreemptionIsNotSuspension(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		base, host := time.Now(), &fakeHost{booted: time.Now(), delay: time.Second}
 		c := newClock(base, host.wall, host.uptime)
 		for _, host.delay = range []time.Duration{0, time.Minute, 0} {
@@ -72,7 +71,7 @@ func TestClockStepOrPreemptionIsNotSuspension(t *testing.T) {
 }
 
 func TestFrequentReadingsShareProbes(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		host := &fakeHost{booted: time.Now()}
 		c := newClock(time.Now(), host.wall, host.uptime)
 		host.uptimes = 0

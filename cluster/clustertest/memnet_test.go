@@ -8,6 +8,7 @@ import (
 	"os"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"golang.org/x/net/nettest"
@@ -19,7 +20,6 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 // pair returns both ends of a connection from host a to host b.
@@ -69,7 +69,7 @@ func TestConn(t *testing.T) {
 }
 
 func TestDelayAppliesToOneHostBothWays(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		n := clustertest.NewNet(1)
 		a, b, slow := n.Host(), n.Host(), n.Host()
 		n.SetDelay(slow, time.Second)
@@ -94,7 +94,7 @@ func TestDelayAppliesToOneHostBothWays(t *testing.T) {
 }
 
 func TestVanishedHostStaysSilent(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		n := clustertest.NewNet(1)
 		gone := n.Host()
 		n.Vanish(gone)
@@ -131,7 +131,7 @@ func TestAddressErrors(t *testing.T) {
 }
 
 func TestWriteBlocksWhenBufferIsFull(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		n := clustertest.NewNet(1)
 		a, _ := pair(t, n, n.Host(), n.Host())
 		start := time.Now()
@@ -144,7 +144,7 @@ func TestWriteBlocksWhenBufferIsFull(t *testing.T) {
 }
 
 func TestLatency(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		n := clustertest.NewNet(1)
 		n.SetLatency(10 * time.Millisecond)
 		start := time.Now()
@@ -166,7 +166,7 @@ func TestLatency(t *testing.T) {
 }
 
 func TestKill(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		n := clustertest.NewNet(1)
 		a, b := n.Host(), n.Host()
 		l, err := n.Listen(b + ":7947")
@@ -221,7 +221,7 @@ func TestKillAddressSparesHost(t *testing.T) {
 
 // Cut simulates a network partition.
 func TestCut(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		n := clustertest.NewNet(1)
 		a, b, c := n.Host(), n.Host(), n.Host()
 		client, server := pair(t, n, a, b)
@@ -249,7 +249,7 @@ func TestCut(t *testing.T) {
 }
 
 func TestCutOneWay(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		n := clustertest.NewNet(1)
 		a, b := n.Host(), n.Host()
 		client, server := pair(t, n, a, b)
@@ -265,7 +265,7 @@ func TestCutOneWay(t *testing.T) {
 }
 
 func TestPartitionHidesKill(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		n := clustertest.NewNet(1)
 		a, b := n.Host(), n.Host()
 		client, _ := pair(t, n, a, b)
@@ -285,7 +285,7 @@ func TestPartitionHidesKill(t *testing.T) {
 }
 
 func TestFreeze(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		n := clustertest.NewNet(1)
 		a, b := n.Host(), n.Host()
 		n.Freeze(b)
@@ -352,7 +352,7 @@ func TestPacketLossIsSeeded(t *testing.T) {
 }
 
 func TestGRPC(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		n := clustertest.NewNet(1)
 		n.SetLatency(time.Millisecond)
 		a, b := n.Host(), n.Host()

@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
 )
@@ -71,7 +70,7 @@ func send(p protocol.Peer, body []byte) *protocol.Ask {
 }
 
 func TestRetainedRequestIsOverwritten(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		_, _, _, p, e := startEcho(t)
 		body := []byte("told")
 		a := send(p, body)
@@ -97,7 +96,7 @@ func TestRetainedRequestIsOverwritten(t *testing.T) {
 }
 
 func TestInvalidRequestIsRejected(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		_, _, _, p, _ := startEcho(t)
 		for _, body := range [][]byte{nil, make([]byte, protocol.MaxBody+1)} {
 			if a := send(p, body); !errors.Is(a.Err, protocol.ErrAskInvalid) {
@@ -125,7 +124,7 @@ func TestRefusedOrSilent(t *testing.T) {
 		{"frozen", func(n *Net, _, b string) { n.Freeze(b) }, false},
 		{"partitioned and killed", func(n *Net, a, b string) { n.Cut([]string{a}, []string{b}); n.Kill(b) }, false},
 	} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			n, a, b, p, _ := startEcho(t)
 			c.do(n, a, b)
 			began := time.Now()
@@ -143,7 +142,7 @@ func TestRefusedOrSilent(t *testing.T) {
 
 // As over TCP, a frozen host reads an evacuation once it resumes, although its sender set no Patience.
 func TestDurableRequestOutlastsFreeze(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		n, _, b, p, _ := startEcho(t)
 		n.Freeze(b)
 		time.AfterFunc(2*time.Second, func() { n.Thaw(b) })
@@ -176,7 +175,7 @@ func TestSlowHostExtendsTimeout(t *testing.T) {
 			do: func(n *Net, a, b string) { n.CutOneWay([]string{b}, []string{a}) },
 		},
 	} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			n, ha, hb, p, e := startEcho(t)
 			e.delay = c.takes
 			a := protocol.NewAsk()

@@ -7,11 +7,11 @@ import (
 	"net"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/memberlist"
 
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/gossip"
 	"github.com/noriahq/noria/cluster/internal/timing"
 )
@@ -72,7 +72,7 @@ func TestCostOfAbsentSeed(t *testing.T) {
 		}, 0, 24},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				f := newTestCluster(t)
 				w := f.startWatcher(seed, c.prepare(f))
 				w.dials.Store(0)
@@ -88,7 +88,7 @@ func TestCostOfAbsentSeed(t *testing.T) {
 
 // A seed that has joined this cluster before is no new node, but the clusters still merge.
 func TestFormerSeedIsJoinedAfterNetworkPartition(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := newTestCluster(t)
 		seed := f.start("seed", "", func(c *gossip.Config) { c.RejoinInterval = gossip.Never })
 		w := f.startWatcher(seed.Addr(), nil)
@@ -104,7 +104,7 @@ func TestFormerSeedIsJoinedAfterNetworkPartition(t *testing.T) {
 
 // A seed is probed from the moment that Join names it.
 func TestNodeAtAbsentSeedIsJoinedWithinBootstrapWait(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := newTestCluster(t)
 		a, host := f.start("a", ""), f.net.Host()
 		time.Sleep(time.Second)

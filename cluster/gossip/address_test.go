@@ -4,16 +4,16 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/gossip"
 	"github.com/noriahq/noria/ring"
 )
 
 // An explicit Join still merges the clusters.
 func TestReusedAddressDoesNotMergeClusters(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := newTestCluster(t)
 		shop := f.startCluster(3)
 		gone := shop[2]
@@ -35,7 +35,7 @@ func TestReusedAddressDoesNotMergeClusters(t *testing.T) {
 }
 
 func TestReusedAddressAndNameDoNotMergeClusters(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := newTestCluster(t)
 		ours := f.startCluster(3)
 		gone := ours[2]
@@ -57,7 +57,7 @@ func TestRestartedMemberIsRediscovered(t *testing.T) {
 		gone int // index of the killed member; 0 is the seed
 		id   ring.Member
 	}{{0, "n00"}, {0, "m"}, {2, "n02"}} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			f := newTestCluster(t)
 			nodes := f.startCluster(3)
 			gone := nodes[c.gone]
@@ -78,7 +78,7 @@ func TestRestartedMemberIsRediscovered(t *testing.T) {
 func TestAddressConflictIsReportedAndRejected(t *testing.T) {
 	const address = "10.0.2.15:7946"
 	for _, encrypted := range []bool{false, true} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			f := newTestCluster(t)
 			same := func(c *gossip.Config) {
 				c.Advertise = address
@@ -114,7 +114,7 @@ func TestAddressConflictIsReportedAndRejected(t *testing.T) {
 }
 
 func TestDeadNodeAddressIsNoConflict(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := newTestCluster(t)
 		nodes := f.startCluster(3)
 		f.kill(nodes[2])

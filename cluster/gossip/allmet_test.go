@@ -2,16 +2,15 @@ package gossip_test
 
 import (
 	"testing"
+	"testing/synctest"
 	"time"
-
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 // AllMet lists the members that a node has seen, and Updates delivers the sets of live ones.
 
 // AllMet includes dead members, and replaces any stale set in Updates.
 func TestAllMet(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := newTestCluster(t)
 		a, b := f.startUnread("a"), f.start("b", "")
 		time.Sleep(time.Second) // the set with only a waits in Updates

@@ -6,12 +6,12 @@ import (
 	"strconv"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/noriahq/noria/bucket/testtier"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/gossip"
 	"github.com/noriahq/noria/ring"
 )
@@ -22,7 +22,7 @@ import (
 func TestMembershipConverges(t *testing.T) {
 	for _, count := range []int{3, 10, 30} {
 		t.Run(fmt.Sprint(count), func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				f := newTestCluster(t)
 				start := time.Now()
 				nodes := f.startCluster(count)
@@ -50,7 +50,7 @@ func TestLeavePropagatesQuickly(t *testing.T) {
 	for _, count := range []int{3, 10} {
 		for most, drain := range map[time.Duration]bool{600 * time.Millisecond: true, 1200 * time.Millisecond: false} {
 			t.Run(fmt.Sprintf("%d/drain=%v", count, drain), func(t *testing.T) {
-				bubble.Test(t, func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
 					f := newTestCluster(t)
 					nodes := f.startCluster(count)
 					nodes[1].SetDraining(drain)
@@ -81,7 +81,7 @@ func TestLeavePropagatesQuickly(t *testing.T) {
 func TestConcurrentDrains(t *testing.T) {
 	for round := range 20 {
 		t.Run(strconv.Itoa(round), func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				f := newTestCluster(t)
 				var nodes []*node
 				for i := range 3 {
@@ -114,7 +114,7 @@ func TestConcurrentDrains(t *testing.T) {
 func TestConcurrentLeaves(t *testing.T) {
 	for round := range 20 {
 		t.Run(strconv.Itoa(round), func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				f := newTestCluster(t)
 				nodes := f.startCluster(4)
 				leavers := nodes[1:3]
@@ -147,7 +147,7 @@ func TestFailureDetectionTime(t *testing.T) {
 	for _, count := range []int{3, 10} {
 		for _, vanish := range []bool{false, true} {
 			t.Run(fmt.Sprintf("%d/vanish=%v", count, vanish), func(t *testing.T) {
-				bubble.Test(t, func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
 					f := newTestCluster(t)
 					nodes := f.startCluster(count)
 					dead := nodes[count/2]
@@ -175,7 +175,7 @@ func TestFailureDetectionTime(t *testing.T) {
 
 // Every published set contains the node, and its new run replaces the old one promptly.
 func TestRestartBeforeFailureDetection(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := newTestCluster(t)
 		nodes := f.startCluster(4)
 		old := nodes[2].Members()[2]
@@ -206,7 +206,7 @@ func TestRestartBeforeFailureDetection(t *testing.T) {
 }
 
 func TestRestartAfterFailureDetection(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := newTestCluster(t)
 		nodes := f.startCluster(4)
 		f.kill(nodes[2])
@@ -223,7 +223,7 @@ func TestRestartAfterFailureDetection(t *testing.T) {
 }
 
 func TestRestartAtNewAddressConflictsTemporarily(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := newTestCluster(t)
 		nodes := f.startCluster(3)
 		f.kill(nodes[2])
@@ -242,7 +242,7 @@ func TestRestartAtNewAddressConflictsTemporarily(t *testing.T) {
 }
 
 func TestIDConflictPrefersNewerNode(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := newTestCluster(t)
 		nodes := f.startCluster(3)
 		older := nodes[2].Members()[2]
@@ -270,7 +270,7 @@ func TestIDConflictPrefersNewerNode(t *testing.T) {
 }
 
 func TestLateConflictRepublishesSet(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := newTestCluster(t)
 		older := f.start("a", "")
 		time.Sleep(time.Second)
@@ -286,7 +286,7 @@ func TestLateConflictRepublishesSet(t *testing.T) {
 }
 
 func TestDrainingFlagPropagates(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := newTestCluster(t)
 		nodes := f.startCluster(5)
 		for _, draining := range []bool{true, false} {
@@ -302,7 +302,7 @@ func TestDrainingFlagPropagates(t *testing.T) {
 }
 
 func TestDeathWhileDrainingCountsAsLeave(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := newTestCluster(t)
 		nodes := f.startCluster(3)
 		nodes[2].SetDraining(true)
@@ -319,7 +319,7 @@ func TestRejoinAfterNetworkPartition(t *testing.T) {
 	testtier.Slow(t)
 	for interval, apart := range map[time.Duration]time.Duration{10 * time.Second: time.Hour, gossip.Never: 5 * time.Minute} {
 		t.Run(fmt.Sprint(interval), func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				f := newTestCluster(t)
 				nodes := f.startCluster(5, func(c *gossip.Config) {
 					c.ProbeInterval, c.GossipInterval, c.RejoinInterval = 8*time.Second, 4*time.Second, interval
@@ -354,7 +354,7 @@ func TestRejoinAfterNetworkPartition(t *testing.T) {
 }
 
 func TestConsecutiveFailuresAreDetectedQuickly(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := newTestCluster(t)
 		nodes := f.startCluster(6)
 		for len(nodes) > 1 {
@@ -373,7 +373,7 @@ func TestConsecutiveFailuresAreDetectedQuickly(t *testing.T) {
 func TestShortStallCausesNoFalsePositive(t *testing.T) {
 	for _, count := range []int{3, 5, 10} {
 		t.Run(fmt.Sprint(count), func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				f := newTestCluster(t)
 				nodes := f.startCluster(count)
 				f.net.SetLoss(0.2)
@@ -395,7 +395,7 @@ func TestShortStallCausesNoFalsePositive(t *testing.T) {
 }
 
 func TestPacketLossCausesNoFalsePositive(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := newTestCluster(t)
 		nodes := f.startCluster(5)
 		published := len(nodes[0].allSets())
@@ -410,7 +410,7 @@ func TestPacketLossCausesNoFalsePositive(t *testing.T) {
 }
 
 func TestDebounceIsBounded(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := newTestCluster(t)
 		first := f.start("a", "")
 		f.awaitMembers([]*node{first}, first)
@@ -430,7 +430,7 @@ func TestDebounceIsBounded(t *testing.T) {
 }
 
 func TestSlowReceiverGetsNewestSet(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := newTestCluster(t)
 		nodes := f.startCluster(2)
 		slow := f.startUnread("slow")
@@ -454,7 +454,7 @@ func TestSlowReceiverGetsNewestSet(t *testing.T) {
 func TestIdleClusterStaysResponsive(t *testing.T) {
 	testtier.Slow(t)
 	for _, key := range []string{"", "0123456789abcdef"} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			f := newTestCluster(t)
 			nodes := f.startCluster(5, func(c *gossip.Config) { c.SecretKey = []byte(key) })
 			time.Sleep(time.Minute)
@@ -480,7 +480,7 @@ func TestIdleClusterStaysResponsive(t *testing.T) {
 func TestDrainPrecedesLeaveDuringChurn(t *testing.T) {
 	testtier.Slow(t)
 	for delay := time.Duration(0); delay < 500*time.Millisecond; delay += 100 * time.Millisecond {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			f := newTestCluster(t)
 			nodes := f.startCluster(6)
 			var changing sync.WaitGroup

@@ -5,12 +5,12 @@ import (
 	"net"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/memberlist"
 
 	"github.com/noriahq/noria/bucket/testtier"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/cost"
 	"github.com/noriahq/noria/cluster/gossip"
 )
@@ -60,7 +60,7 @@ func TestCostModelPredictsIdleTraffic(t *testing.T) {
 	testtier.SkipUnderRace(t)
 	for _, size := range []int{3, 10, 30} {
 		t.Run(fmt.Sprint(size), func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				f, all := newTestCluster(t), &trafficCounters{}
 				nodes := f.startCluster(size, func(c *gossip.Config) { c.Transport = countingTransport{c.Transport, all} })
 				time.Sleep(time.Minute)

@@ -9,10 +9,10 @@ import (
 	"io"
 	"net"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket/testtier"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/gossip"
 )
 
@@ -44,7 +44,7 @@ func TestAdjacentSteps(t *testing.T) {
 	} {
 		for pair := range len(steps) * len(steps) {
 			from, to := pair/len(steps), pair%len(steps)
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				f := newTestCluster(t)
 				f.net.SetLoss(1) // only a TCP handshake can satisfy a probe
 				a, b := f.start("a", "", steps[from]), f.start("b", "", steps[to])
@@ -81,7 +81,7 @@ func TestForeignProgramIsNoSecretMismatch(t *testing.T) {
 	for _, response := range []string{
 		"", "HTTP/1.1 400 Bad Request\r\n\r\n", "\x15\x03\x03\x00\x02\x02\x32", "\nlogin: ", "\r\nlogin: ", "\x00\x00\x00\x04\x00",
 	} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			f := newTestCluster(t)
 			l, err := f.net.Listen(f.net.Host() + ":7946")
 			if err != nil {

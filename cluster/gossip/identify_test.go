@@ -5,9 +5,9 @@ import (
 	"io"
 	"net"
 	"testing"
+	"testing/synctest"
 	"time"
 
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/gossip"
 )
 
@@ -48,7 +48,7 @@ func TestSilentAddress(t *testing.T) {
 		"vanished behind a sidecar": {func(f *testCluster, n *node) { f.sidecar(n, 10*time.Second) }, outcome{accepts: true}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				f := newTestCluster(t)
 				a, b := f.start("a", ""), f.start("b", "")
 				f.awaitMembers([]*node{b}, b)
@@ -69,7 +69,7 @@ func TestSilentAddress(t *testing.T) {
 
 // A process that resumes may close the connection, because its own timeout has passed.
 func TestResumedNodeIsIdentified(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := newTestCluster(t)
 		a, b := f.start("a", ""), f.start("b", "")
 		f.net.Freeze(b.host)

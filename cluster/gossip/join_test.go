@@ -11,11 +11,11 @@ import (
 	"sync"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/memberlist"
 
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/gossip"
 )
 
@@ -59,7 +59,7 @@ func TestJoinRejectsIncompatibleNode(t *testing.T) {
 		{"newer protocols", func(c *gossip.Config) { c.Protocol, c.Newest = 2, 7 }, `protocol 2 to 7 here, 1 at 10.0.0.1:7946`},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				f := newTestCluster(t)
 				var l log
 				nodes := []*node{f.start("a", "", l.to(slog.LevelInfo)), f.start("b", "")}
@@ -88,7 +88,7 @@ func TestJoinRejectsIncompatibleNode(t *testing.T) {
 }
 
 func TestJoinReportsPerSeedErrors(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := newTestCluster(t)
 		a, b := f.start("a", ""), f.start("b", "")
 		silent, httpHost := f.net.Host(), f.net.Host()
@@ -156,7 +156,7 @@ func TestJoinReportsPerSeedErrors(t *testing.T) {
 func TestSecretKey(t *testing.T) {
 	key := func(k string) func(*gossip.Config) { return func(c *gossip.Config) { c.SecretKey = []byte(k) } }
 	const one, two = "0123456789abcdef", "fedcba9876543210"
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := newTestCluster(t)
 		var l log
 		a, b := f.start("a", "", key(one), l.to(slog.LevelDebug)), f.start("b", "", key(one))
@@ -185,7 +185,7 @@ func TestSecretKey(t *testing.T) {
 }
 
 func TestDuplicateIDAndBootIsRejected(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := newTestCluster(t)
 		var l log
 		boot := func(c *gossip.Config) { c.Boot = 7 }
@@ -206,7 +206,7 @@ func TestDuplicateIDAndBootIsRejected(t *testing.T) {
 
 func TestTransportWithoutDialContext(t *testing.T) {
 	plain := func(c *gossip.Config) { c.Transport = struct{ memberlist.NodeAwareTransport }{c.Transport} }
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := newTestCluster(t)
 		a, b := f.start("a", "", plain), f.start("b", "", plain)
 		f.join(b, a)
@@ -215,7 +215,7 @@ func TestTransportWithoutDialContext(t *testing.T) {
 }
 
 func TestCloseCancelsJoinAndFailsLaterCalls(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := newTestCluster(t)
 		a := f.start("a", "")
 		silent := f.net.Host()
@@ -246,7 +246,7 @@ func TestCloseCancelsJoinAndFailsLaterCalls(t *testing.T) {
 }
 
 func TestCloseWithoutRunReleasesAddress(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := newTestCluster(t)
 		transport, err := f.net.Transport("10.9.9.9:7946")
 		if err != nil {
@@ -280,7 +280,7 @@ func TestCloseWithoutRunReleasesAddress(t *testing.T) {
 }
 
 func TestCanceledRunLooksLikeCrash(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := newTestCluster(t)
 		a := f.start("a", "")
 		transport, err := f.net.Transport(f.net.Host() + ":7946")
@@ -333,7 +333,7 @@ func (l lateStream) Shutdown() error {
 }
 
 func TestShutdownDrainsIncomingStream(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := newTestCluster(t)
 		a := f.start("a", "", func(c *gossip.Config) { c.Transport = lateStream{c.Transport, t, make(chan net.Conn)} })
 		f.awaitMembers([]*node{a}, a)

@@ -5,11 +5,10 @@ import (
 	"os"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/hashicorp/memberlist"
-
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 // A silentTransport opens connections on which nothing arrives.
@@ -30,7 +29,7 @@ func TestFallbackPingWaitsLongerOnlyUnderLoad(t *testing.T) {
 		{runQueue: 5 * time.Second}:        timeout + maxAllowance,
 		{roundTrip: time.Second}:           timeout + 4*time.Second,
 	} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			began := time.Now()
 			transport := loadAwareTransport{silentTransport{}, new(atomic.Bool), func() time.Duration { return l.roundTrip }, func() { time.Sleep(l.runQueue) }}
 			conn, err := transport.DialAddressTimeout(memberlist.Address{}, timeout)
@@ -64,7 +63,7 @@ func TestBusyPeersAddOneRoundTripToDialingLostHost(t *testing.T) {
 		{roundTrip: time.Second}:           timeout + time.Second,
 		{runQueue: 300 * time.Millisecond}: timeout + 300*time.Millisecond + 2400*time.Millisecond,
 	} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			began := time.Now()
 			transport := loadAwareTransport{lostHostTransport{}, new(atomic.Bool), func() time.Duration { return l.roundTrip }, func() { time.Sleep(l.runQueue) }}
 			if _, err := transport.DialAddressTimeout(memberlist.Address{}, timeout); err == nil || time.Since(began) != want {

@@ -3,10 +3,10 @@ package lease
 import (
 	"context"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/ring"
 )
@@ -120,7 +120,7 @@ func TestLeaseDroppedOnBecomingHolder(t *testing.T) {
 }
 
 func TestReturnAllWaitsForRenewal(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := newCaller(t)
 		for range hotChecks {
 			c.check()

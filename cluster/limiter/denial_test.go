@@ -4,17 +4,17 @@ import (
 	"context"
 	"errors"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/limiter"
 )
 
 func TestCostAboveBurstIsDeniedWithoutError(t *testing.T) {
 	for _, limit := range []string{"quota 3", "1/s burst 3", "1/s burst 3 queue 5", "window 3 per 1h", "quota 3 per day"} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			ctx := t.Context()
 			for _, l := range start(t, limiter.Config{}, limit) {
 				for name, call := range map[string]func() (bucket.Decision, error){
@@ -36,7 +36,7 @@ func TestCostAboveBurstIsDeniedWithoutError(t *testing.T) {
 			}
 		})
 	}
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		l := start(t, limiter.Config{}, "concurrency 3")[1]
 		if r, err := l.Reserve(t.Context(), "k", 4); err != nil || r.Decision.Allowed || r.Cancel(t.Context()) != nil {
 			t.Errorf("Reserve of 4 of 3 slots = %+v, %v; want a denial", r, err)
@@ -48,7 +48,7 @@ func TestCostAboveBurstIsDeniedWithoutError(t *testing.T) {
 }
 
 func TestEndedContextTakesNothing(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		canceled, cancel := context.WithCancel(t.Context())
 		cancel()
 		late, cancel := context.WithDeadline(t.Context(), time.Now().Add(-time.Second))
@@ -77,7 +77,7 @@ func TestEndedContextTakesNothing(t *testing.T) {
 }
 
 func TestPeekReportsTimeToNextToken(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		ls := start(t, limiter.Config{}, "3/s")
 		if d, err := ls[0].Peek(t.Context(), "k"); err != nil || d.RetryAfter != 0 {
 			t.Errorf("Peek of a full bucket = %+v, %v; want no RetryAfter", d, err)

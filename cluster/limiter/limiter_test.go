@@ -12,7 +12,6 @@ import (
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/limiter"
 )
 
@@ -45,7 +44,7 @@ func start(t *testing.T, c limiter.Config, text string) []*limiter.Limiter {
 }
 
 func TestNodesShareOneBucket(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		ctx, ls := t.Context(), start(t, limiter.Config{Prefix: "p/"}, "quota 10")
 		for i, step := range []struct {
 			do      func() (bucket.Decision, error)
@@ -77,7 +76,7 @@ func TestNodesShareOneBucket(t *testing.T) {
 }
 
 func TestWaitIsFIFO(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		l := start(t, limiter.Config{}, "1/s")[1]
 		const callers = 20
 		var mu sync.Mutex
@@ -106,7 +105,7 @@ func TestWaitIsFIFO(t *testing.T) {
 }
 
 func TestWaitFailsFastOnShortDeadline(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		l := start(t, limiter.Config{}, "1/s burst 5")[0]
 		wait := func(timeout time.Duration, n int64) (took time.Duration, err error) {
 			began := time.Now()
@@ -143,7 +142,7 @@ func TestWaitFailsFastOnShortDeadline(t *testing.T) {
 }
 
 func TestWaitFailsOnExhaustedQuota(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		l := start(t, limiter.Config{}, "quota 1")[2]
 		if _, err := l.Wait(t.Context(), "k", 1); err != nil {
 			t.Fatal(err)
@@ -155,7 +154,7 @@ func TestWaitFailsOnExhaustedQuota(t *testing.T) {
 }
 
 func TestWaitCancellationAndOverflow(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		l := start(t, limiter.Config{MaxWaiting: 3}, "1/s")[1]
 		if _, err := l.Allow(t.Context(), "k"); err != nil {
 			t.Fatal(err)
@@ -192,7 +191,7 @@ func TestWaitCancellationAndOverflow(t *testing.T) {
 }
 
 func TestWaitHonorsQueueDelay(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		ls := start(t, limiter.Config{}, "1/s burst 1 queue 10")
 		began := time.Now()
 		for i := range 4 {
@@ -213,7 +212,7 @@ func TestWaitHonorsQueueDelay(t *testing.T) {
 }
 
 func TestReservationLifecycle(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		ctx, ls := t.Context(), start(t, limiter.Config{Keep: 10 * time.Second}, "quota 100")
 		left := func(want int64) {
 			t.Helper()
@@ -265,7 +264,7 @@ func TestReservationLifecycle(t *testing.T) {
 }
 
 func TestReserveSlots(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		ls := start(t, limiter.Config{}, "concurrency 2")
 		var held []*limiter.Reservation
 		for i := range 3 {
@@ -285,7 +284,7 @@ func TestReserveSlots(t *testing.T) {
 }
 
 func TestNamedLimiterAcceptsLongKeys(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		ctx, ls, key := t.Context(), start(t, limiter.Config{Name: "login"}, "quota 10"), string(make([]byte, 2*bucket.MaxKey))
 		wantLeft := func(want int64, err error) {
 			t.Helper()
@@ -320,7 +319,7 @@ func TestNewRejectsInvalidConfig(t *testing.T) {
 
 // The denial has an exact RetryAfter, and is cached only for requests that cannot wait longer.
 func TestMaxDelayDenial(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		const s = time.Second
 		c := clustertest.Start(t, "a", "b")
 		key := c.KeyAt("b", "k")

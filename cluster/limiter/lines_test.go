@@ -12,7 +12,6 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/limiter"
 )
 
@@ -50,7 +49,7 @@ type served struct {
 // before their deadline, and none stays queued.
 func TestLinesRandomized(t *testing.T) {
 	for seed := range uint64(20) {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			if !waitAtRandom(t, rand.New(rand.NewPCG(seed, 0))) {
 				t.Errorf("seed %d", seed)
 			}
@@ -129,7 +128,7 @@ func inRate(t *testing.T, done []served) bool {
 }
 
 func TestLinesKeysAreIndependent(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		lines := limiter.NewLines(10)
 		ctx, cancel := context.WithCancel(t.Context())
 		var all sync.WaitGroup
@@ -154,7 +153,7 @@ func TestLinesKeysAreIndependent(t *testing.T) {
 }
 
 func TestLinesFailWaitersThatWouldMissDeadline(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		lines := limiter.NewLines(10)
 		began := time.Now()
 		first := func(context.Context) (bucket.Decision, error) {

@@ -7,11 +7,11 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/limiter"
 	"github.com/noriahq/noria/cluster/protocol"
 )
@@ -37,7 +37,7 @@ func TestTryInParallel(t *testing.T) {
 	for text, durability := range map[string]bucket.Durability{
 		loginLimit: bucket.Sync, "sliding 5 per 1h": bucket.Async, "5/h ban 1h": bucket.Async, "quota 5": bucket.Async,
 	} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			ls := start(t, limiter.Config{Name: "login", Durability: durability}, text)
 			for _, want := range []int64{60, 5} {
 				var ran atomic.Int64
@@ -66,7 +66,7 @@ func TestTryInParallel(t *testing.T) {
 
 // Failures and panics count, a success clears only on request, and the last failure itself begins the ban.
 func TestTryOutcomes(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		ctx, ls := t.Context(), start(t, limiter.Config{}, loginLimit)
 		for _, l := range ls {
 			l.Try(ctx, "k", fails)
@@ -98,7 +98,7 @@ func TestTryOutcomes(t *testing.T) {
 
 // An attempt outlives Keep. Others wait for it within their bounds, and are not banned.
 func TestTryWaitIsBounded(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		l := start(t, limiter.Config{Keep: time.Second, TryWait: 3 * time.Second, MaxWaiting: 2}, "sliding 1 per 1h ban 1h")[0]
 		l.Try(t.Context(), "k", func() bool {
 			var all sync.WaitGroup
@@ -147,7 +147,7 @@ func (c *lossyCluster) Settle(ctx context.Context, s ...bucket.Settlement) ([]bu
 
 // Lost messages do not turn a success, or an attempt that never ran, into a failure.
 func TestTryWithLostMessages(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := &lossyCluster{Cluster: clustertest.Start(t, "a").Node("a")}
 		c.checks.Store(1)
 		c.settlements.Store(4)
@@ -177,7 +177,7 @@ func TestUnsupportedTryAndBlock(t *testing.T) {
 
 // Waiters at three nodes sit out a block, and then use a sliding window fully without exceeding it.
 func TestWaitForSlidingWindow(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		ls := start(t, limiter.Config{Name: "partner"}, "sliding 3 per 2s")
 		if err := ls[0].Block(t.Context(), "k", time.Second); err != nil {
 			t.Fatal(err)

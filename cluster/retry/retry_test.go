@@ -4,9 +4,8 @@ import (
 	"context"
 	"fmt"
 	"testing"
+	"testing/synctest"
 	"time"
-
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 // Items are sent in order and within the bounds. Failed ones are retried with backoff, and stay
@@ -17,7 +16,7 @@ func TestQueue(t *testing.T) {
 		"0s[2 3] 2s[4 2] 5s[3 4] 6s[2] ": {DropOldest: true},
 		"0s[1 3] 2s[1 3] 5s[1 3] ":       {Expired: func(i *int) bool { return *i == 2 }},
 	} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			c.Capacity, c.Batch, c.MinPause, c.MaxPause = 3, 2, time.Second, 3*time.Second
 			q, began, got := New(c), time.Now(), ""
 			if !q.Add(1) || !q.Add(2) || !q.Add(3) || q.Add(4) || q.Len() != 3 {

@@ -5,13 +5,13 @@ import (
 	"io"
 	"strconv"
 	"testing"
+	"testing/synctest"
 
 	"github.com/google/go-cmp/cmp"
 	"github.com/google/go-cmp/cmp/cmpopts"
 	"pgregory.net/rapid"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/schedule/internal/order"
 )
 
@@ -77,7 +77,7 @@ func FuzzReceive(f *testing.F) {
 	f.Add(roundTrip(f, join), reports)
 	f.Add(all, all[:len(all)/2])
 	f.Fuzz(func(t *testing.T, first, second []byte) {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			n := new(manualNetwork)
 			s := New(Config{Network: n, CheckAll: func(context.Context, []bucket.Request) (bucket.Decisions, error) { return nil, io.EOF }})
 			for _, batch := range [][]byte{first, second} {

@@ -6,13 +6,13 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/cluster/schedule"
 	"github.com/noriahq/noria/ring"
@@ -67,7 +67,7 @@ func (p tappedPeer) Ask(a *protocol.Ask) {
 func (r *fixture) setTap(f tap) { r.tap.Store(&f) }
 
 func withFixture(t *testing.T, limit string, test func(*testing.T, *fixture)) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := &fixture{t: t, served: map[string]int{}}
 		var wires *clustertest.Wires
 		r.Cluster = clustertest.StartWith(t, clustertest.Setup{Transport: func(n *clustertest.Net, host string) protocol.Transport {

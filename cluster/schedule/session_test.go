@@ -3,13 +3,12 @@ package schedule
 import (
 	"bytes"
 	"testing"
-
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
+	"testing/synctest"
 )
 
 // The lost batch may have ended calls, so the holder must forget the sender's calls and have them rejoin.
 func TestOnlyProbeAfterLossStartsNewSession(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		s := New(Config{})
 		probe := func(followsLoss bool) []byte {
 			reply, err := s.Receive("b", newBatch(followsLoss))

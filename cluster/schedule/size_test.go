@@ -7,10 +7,10 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/cluster/schedule/internal/order"
 )
@@ -82,7 +82,7 @@ func TestLargeCallReachesOnlyHolderThatReadsIt(t *testing.T) {
 		{"too many demands for an old holder", true, 101, 20, self},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				s, network := newPair(t)
 				network.isPeerOld.Store(c.isOld)
 				takeTurn(t, s, c.demands, c.keyBytes).Done(make([]int64, c.demands)) // before the holder's first reply
@@ -99,7 +99,7 @@ func TestLargeCallReachesOnlyHolderThatReadsIt(t *testing.T) {
 }
 
 func TestLargeTurnEndsSilentlyAfterHolderRollsBack(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		s, network := newPair(t)
 		takeTurn(t, s, 1, 1)
 		time.Sleep(10 * time.Millisecond)

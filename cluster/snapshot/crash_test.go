@@ -10,13 +10,13 @@ import (
 	"strconv"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/cluster/clock"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/testtier"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/cluster/internal/disk/disktest"
 	"github.com/noriahq/noria/cluster/internal/peers"
@@ -323,7 +323,7 @@ func (n *holder) take(key int, isSync bool) {
 // A restart journals a full copy of each partition, and a large one takes several messages. A power
 // loss between them must not cost the earlier copy.
 func TestTornCopyKeepsEarlierCharges(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		const keys = 2000
 		time.Sleep(time.Hour)
 		load := func(files *disktest.FS) *holder {

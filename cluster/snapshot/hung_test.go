@@ -7,15 +7,13 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
-
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 // Whichever operation hangs, callers wait two seconds in all. Its late effect harms neither the
 // repair nor the next run.
 func TestEachOperationHangs(t *testing.T) {
 	for nth, hasHung := int64(1), true; hasHung; nth++ {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			dir := t.TempDir()
 			d, _ := beginRun(t, dir, 1)
 			if err := snapshotNow(d, 1); err != nil {
@@ -49,7 +47,7 @@ func TestEachOperationHangs(t *testing.T) {
 
 // A journal that dropped messages during a hang is marked torn on recovery.
 func TestHungJournalIsTorn(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		dir, release := t.TempDir(), make(chan struct{})
 		d, _ := beginRun(t, dir, 1)
 		d.guard.Intercept(func(string, string) error { <-release; return nil })

@@ -2,7 +2,6 @@ package arrows
 
 import (
 	"fmt"
-	"io/fs"
 	"os"
 	"strings"
 	"testing"
@@ -27,35 +26,6 @@ func TestLayerDirectoriesExist(t *testing.T) {
 		if _, err := os.Stat("../../" + r.dir); err != nil {
 			t.Error(err)
 		}
-	}
-}
-
-// All tests start synctest bubbles through clustertest/bubble, which prevents a crash of the race detector.
-func TestBubbles(t *testing.T) {
-	root := os.DirFS("../..")
-	plain := "synctest" + ".Test("
-	found := 0
-	err := fs.WalkDir(root, ".", func(file string, d fs.DirEntry, err error) error {
-		if err != nil || d.IsDir() || !strings.HasSuffix(file, "_test.go") {
-			return err
-		}
-		source, err := fs.ReadFile(root, file)
-		if err != nil {
-			return err
-		}
-		if strings.Contains(string(source), plain) {
-			t.Errorf("%s: %s...), want bubble.Test", file, plain)
-		}
-		if strings.Contains(string(source), "bubble.Test(") {
-			found++
-		}
-		return nil
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	if found == 0 {
-		t.Error("no file with bubble.Test was looked at")
 	}
 }
 

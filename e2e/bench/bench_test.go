@@ -3,9 +3,9 @@ package bench
 import (
 	"context"
 	"testing"
+	"testing/synctest"
 	"time"
 
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/e2e/internal/loadgen"
 	"github.com/noriahq/noria/e2e/internal/nodeapi"
 )
@@ -42,7 +42,7 @@ func runBench(t *testing.T, c *Config, f *fake) Report {
 
 // An open loop avoids coordinated omission: a stall counts for every request that was due during it.
 func TestOpenLoopCountsFromIntendedStart(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := newFake(loadgen.Outcome{Allowed: true}, time.Second, 0)
 		r := runBench(t, &Config{Concurrency: 1, Rate: 100, Duration: 10 * time.Second}, f)
 		if r.Requests != 1000 || r.NotStarted != 0 {
@@ -59,7 +59,7 @@ func TestOpenLoopCountsFromIntendedStart(t *testing.T) {
 }
 
 func TestWatch(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var seen []Report
 		c := Config{Concurrency: 4, Rate: 1000, Duration: 3500 * time.Millisecond, Watch: func(r Report) { seen = append(seen, r) }}
 		runBench(t, &c, newFake(loadgen.Outcome{Allowed: true}, 1500*time.Microsecond))
@@ -70,7 +70,7 @@ func TestWatch(t *testing.T) {
 }
 
 func TestOpenLoopReportsUnstartedRequests(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := runBench(t, &Config{Concurrency: 2, Rate: 100, Duration: 9500 * time.Millisecond},
 			newFake(loadgen.Outcome{Allowed: true}, time.Second))
 		if r.Requests != 20 || r.NotStarted != 930 {
@@ -92,7 +92,7 @@ func TestClosedLoop(t *testing.T) {
 		"silence":  {Config{Concurrency: 2, Duration: time.Second}, newFake(loadgen.Outcome{}, time.Hour), 2, 60},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				r := runBench(t, &c.bench, c.fake)
 				if r.Requests != c.requests || r.Seconds != c.took {
 					t.Errorf("%d requests in %v s, want %d in %v", r.Requests, r.Seconds, c.requests, c.took)

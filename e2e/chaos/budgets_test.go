@@ -6,10 +6,10 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket/testtier"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/e2e/internal/nodeapi"
 )
 
@@ -165,7 +165,7 @@ func TestBudgetBugs(t *testing.T) {
 		"a quorum rejects for a second":   func(s *Spending) bool { return s.WronglyRefused > 0 && s.Forgotten == 0 },
 		"no holder responds at the end":   func(s *Spending) bool { return s.Unread == s.Budgets },
 	} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			b := &budgetCluster{bug: bug, up: map[string]bool{}, spent: map[string]int64{}, reserved: map[string]int64{}}
 			time.Sleep(time.Hour) // synctest starts at a month boundary
 			h, err := Run(t.Context(), Config{Plan: p, Fleet: b})

@@ -8,10 +8,10 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/e2e/internal/nodeapi"
 )
 
@@ -407,7 +407,7 @@ func busyPlan(steps ...Step) Plan {
 // runFake runs and verifies p in simulated time.
 func runFake(t *testing.T, p Plan, b bugs) (h *History, v Verdict) {
 	t.Helper()
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := newFake(b)
 		var err error
 		if h, err = Run(t.Context(), Config{Plan: p, Fleet: f}); err != nil {

@@ -4,12 +4,12 @@ import (
 	"context"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/noriahq/noria/bucket/testtier"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/e2e/oracle"
 )
 
@@ -169,7 +169,7 @@ func (s slowStarts) Start(ctx context.Context, node string) error {
 func TestDeploy(t *testing.T) {
 	p := underLimitPlan(Step{At: 10 * second, Do: Deploy})
 	p.Nodes = 10
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := slowStarts{newFake(bugs{}), new([]int)}
 		h, err := Run(t.Context(), Config{Plan: p, Fleet: f})
 		if err != nil {
@@ -206,7 +206,7 @@ func TestIncompleteStepsAreListed(t *testing.T) {
 // With AfterSteps a run lasts as long as its steps need, and every request that was sent is in the history.
 func TestRunEndsAfterSteps(t *testing.T) {
 	p := underLimitPlan(Step{At: second, Do: Rolling}, Step{At: second, Do: Pause, Node: "b", For: 3 * second})
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		h, err := Run(t.Context(), Config{Plan: p, Fleet: slowStarts{newFake(bugs{}), new([]int)}, AfterSteps: 2 * second})
 		if err != nil {
 			t.Fatal(err)

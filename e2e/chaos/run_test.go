@@ -5,12 +5,12 @@ import (
 	"errors"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/noriahq/noria/bucket/testtier"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 // A Plan configures a chaos run, and Judge checks its history: the verdict is Kept if all
@@ -21,7 +21,7 @@ import (
 // runStopped runs p on a fake cluster, and ends the context after the given time.
 func runStopped(t *testing.T, p Plan, after time.Duration) (h *History, v Verdict) {
 	t.Helper()
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), after)
 		defer cancel()
 		f := newFake(bugs{})
@@ -65,7 +65,7 @@ func TestLoad(t *testing.T) {
 	testtier.Slow(t)
 	p := busyPlan()
 	var last Progress
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		h, err := Run(t.Context(), Config{Plan: p, Fleet: newFake(bugs{}), Watch: func(now Progress) { last = now }})
 		if err != nil {
 			t.Fatal(err)
@@ -157,7 +157,7 @@ func (s flappingCluster) Changes() int {
 // however soon the nodes agree.
 func TestUnplannedMembershipChange(t *testing.T) {
 	p := busyPlan(Step{At: 20 * second, Do: Kill, Node: "b"})
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		h, err := Run(t.Context(), Config{Plan: p, Fleet: flappingCluster{newFake(bugs{}), time.Now().Add(40 * second)}})
 		if err != nil {
 			t.Fatal(err)

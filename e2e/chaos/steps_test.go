@@ -6,12 +6,12 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/noriahq/noria/bucket/testtier"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 // A slowCluster takes time to start the nodes after the first three, and to stop any.
@@ -53,7 +53,7 @@ func runSlow(t *testing.T, c slowCluster, steps ...Step) (h *History, v Verdict)
 	t.Helper()
 	p := underLimitPlan(steps...)
 	p.Rate, p.Duration = 4, 10*second
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c.fakeCluster = newFake(bugs{})
 		var err error
 		if h, err = Run(t.Context(), Config{Plan: p, Fleet: c}); err != nil {

@@ -3,15 +3,15 @@ package admit_test
 import (
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 // Invalid credentials are charged only to limits that count 401, and /v1/auth serves no route with count.
 func TestCountWithInvalidCredentials(t *testing.T) {
 	for _, a := range adapters() {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			h, err := a.open(t, `
 identities: {keys: KEYS, anonymous: deny}
 limits: {paid: {key: client.ip, limit: quota 1, count: [2xx]}, failed: {key: client.ip, limit: quota 2, count: [401]}}

@@ -4,12 +4,12 @@ import (
 	"fmt"
 	"net/netip"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/telemetry"
 )
 
@@ -30,7 +30,7 @@ routes: {web: {path: /, upstreams: ['http://up'], limits: [user, all], queue: {w
 	}
 	for _, a := range adapters() {
 		t.Run(a.name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				node := clustertest.Start(t, "a").Node("a")
 				h, err := a.open(t, text, node)
 				if err != nil {

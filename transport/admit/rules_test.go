@@ -11,7 +11,6 @@ import (
 
 	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/admit"
 	"github.com/noriahq/noria/transport/auth"
 	"github.com/noriahq/noria/transport/gateway"
@@ -19,7 +18,7 @@ import (
 
 // Adapters that share Rules change their policy together, and none changes if one of them cannot serve the new one.
 func TestSharedRules(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		node := clustertest.Start(t, "a").Node("a")
 		const route = "routes: {web: {path: /, upstreams: ['http://127.0.0.1:1'], limits: [all]}}"
 		r, err := admit.New(admit.Config{Policy: parse(t, "limits: {all: {limit: quota 5}}\n"+route)})
@@ -57,7 +56,7 @@ func TestSharedRules(t *testing.T) {
 }
 
 func TestFollow(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r, err := admit.New(admit.Config{})
 		if err != nil {
 			t.Fatal(err)

@@ -15,7 +15,6 @@ import (
 
 	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/callers"
 )
 
@@ -282,7 +281,7 @@ func (s scenario) run(t *testing.T, a adapter) (responses []string) {
 	p := parse(t, text)
 	lines := strings.Split(strings.TrimSpace(s.script), "\n")
 	responses = make([]string, len(lines))
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		names := []string{"a"}
 		if strings.Contains(s.script, "cut") {
 			names = append(names, "b", "c")

@@ -4,16 +4,16 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	pb "github.com/noriahq/noria/transport/noriapb"
 )
 
 func TestHTTPBans(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		const login = `{"key":"k","limit":"sliding 2 per 1m ban 1h",`
 		h := NewHTTP(newFake(t), Config{})
 		var b strings.Builder
@@ -47,7 +47,7 @@ func TestHTTPBans(t *testing.T) {
 
 // A sliding window is the same limit as numbers and as text, and Peek shows its block.
 func TestGRPCBans(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		conn, _ := serve(t, newFake(t), Config{})
 		ctx, bans, checks := t.Context(), pb.NewBansClient(conn), pb.NewNoriaClient(conn)
 		spec := &pb.LimitSpec{Window: pb.Window_WINDOW_SLIDING, Burst: 3, PerNs: 60e9}

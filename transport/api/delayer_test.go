@@ -6,8 +6,6 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
-
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 func TestDelayerWait(t *testing.T) {
@@ -29,7 +27,7 @@ func TestDelayerWait(t *testing.T) {
 		{name: "deadline before the turn", deadline: time.Millisecond, delay: time.Second, left: time.Second},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				ctx := t.Context()
 				if c.deadline > 0 {
 					var cancel context.CancelFunc
@@ -47,7 +45,7 @@ func TestDelayerWait(t *testing.T) {
 }
 
 func TestDelayerEnforcesMaxHeld(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		delayer := newDelayer(Config{MaxHeld: 2}.withDefaults())
 		for range 2 {
 			go delayer.wait(t.Context(), time.Second)
@@ -65,7 +63,7 @@ func TestDelayerEnforcesMaxHeld(t *testing.T) {
 }
 
 func TestDelayEndsOnStopOrCancel(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		stopping := make(chan struct{})
 		time.AfterFunc(time.Second, func() { close(stopping) })
 		left, err := newDelayer(Config{Stopping: stopping}.withDefaults()).wait(t.Context(), 3*time.Second)
@@ -73,7 +71,7 @@ func TestDelayEndsOnStopOrCancel(t *testing.T) {
 			t.Errorf("wait until the server stops = %v, %v, want 2s", left, err)
 		}
 	})
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		time.AfterFunc(time.Second, cancel)
 		if _, err := newDelayer(Config{}.withDefaults()).wait(ctx, 3*time.Second); !errors.Is(err, context.Canceled) {

@@ -11,7 +11,6 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	pb "github.com/noriahq/noria/transport/noriapb"
 )
 
@@ -61,7 +60,7 @@ func TestGRPCDelay(t *testing.T) {
 }
 
 func TestGRPCShutdownFlushesDelayedResponses(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		stopping := make(chan struct{})
 		conn, s := serve(t, newFake(t), Config{Stopping: stopping})
 		client := pb.NewNoriaClient(conn)
@@ -114,7 +113,7 @@ func TestGRPCShutdownFlushesDelayedResponses(t *testing.T) {
 }
 
 func TestGRPCShutdownHonorsDeadline(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		conn, s := serve(t, newFake(t), Config{})
 		stream, err := pb.NewNoriaClient(conn).StreamChecks(t.Context())
 		if err != nil {

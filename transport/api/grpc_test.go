@@ -4,6 +4,7 @@ import (
 	"context"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
@@ -13,7 +14,6 @@ import (
 	"google.golang.org/protobuf/testing/protocmp"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/internal/capability"
 	"github.com/noriahq/noria/transport/internal/grpctest"
 	pb "github.com/noriahq/noria/transport/noriapb"
@@ -28,7 +28,7 @@ func serve(t *testing.T, f capability.Limiter, c Config) (*grpc.ClientConn, *grp
 // inBubble runs test against a server in a synctest bubble.
 func inBubble(t *testing.T, c Config, test func(t *testing.T, f *fake, client pb.NoriaClient)) {
 	t.Helper()
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := newFake(t)
 		conn, _ := serve(t, f, c)
 		test(t, f, pb.NewNoriaClient(conn))
@@ -149,7 +149,7 @@ func TestGRPCReset(t *testing.T) {
 
 // Reflection names the services, so that grpcurl needs no .proto.
 func TestReflection(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		conn, _ := serve(t, newFake(t), Config{})
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()

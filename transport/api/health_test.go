@@ -2,17 +2,16 @@ package api
 
 import (
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"google.golang.org/grpc/codes"
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/status"
-
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 func TestHealthFollowsReadiness(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := newFake(t)
 		conn, _ := serve(t, f, Config{})
 		client := healthpb.NewHealthClient(conn)

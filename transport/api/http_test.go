@@ -10,13 +10,13 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 func post(h http.Handler, path, body string) *httptest.ResponseRecorder {
@@ -86,7 +86,7 @@ func TestHTTPGolden(t *testing.T) {
 		}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				h := NewHTTP(newFake(t), Config{})
 				var b strings.Builder
 				for _, body := range c.bodies {
@@ -304,7 +304,7 @@ func TestHTTPStatus(t *testing.T) {
 
 // A queued request gets its response at its turn, or with delay_ms beyond MaxHold.
 func TestHTTPDelay(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		h := NewHTTP(newFake(t), Config{MaxHold: 2 * time.Second})
 		for i, want := range []struct {
 			cost int

@@ -5,13 +5,13 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/bearer"
 	"github.com/noriahq/noria/transport/internal/grpctest"
 	pb "github.com/noriahq/noria/transport/noriapb"
@@ -22,7 +22,7 @@ import (
 func TestStreamOfRemovedToken(t *testing.T) {
 	for _, held := range []bool{false, true} {
 		t.Run(fmt.Sprintf("held %v", held), func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				const stolen, other = "stolen-0123456789abcdef", "other-0123456789abcdef"
 				path := filepath.Join(t.TempDir(), "tokens")
 				write := func(text string) {

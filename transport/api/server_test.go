@@ -10,10 +10,10 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 func dialServer(t *testing.T, h http.Handler) net.Conn {
@@ -52,7 +52,7 @@ func TestReadTimeoutCoversOnlyBody(t *testing.T) {
 		{"too slow", check, len(check) + 100, 30, 0, 15 * time.Second, 408},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				h := NewHTTP(newFake(t), Config{})
 				conn := dialServer(t, h)
 				time.Sleep(c.idle)
@@ -89,7 +89,7 @@ func TestReadTimeoutCoversOnlyBody(t *testing.T) {
 // An unread body is awaited only until the timeout, and not at all with Expect: 100-continue.
 func TestRejectedRequestWithUnreadBody(t *testing.T) {
 	for head, most := range map[string]time.Duration{"": 15 * time.Second, "Expect: 100-continue\r\n": 0} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			conn := dialServer(t, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusUnauthorized) }))
 			began := time.Now()
 			if _, err := io.WriteString(conn, "POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 100\r\n"+head+"\r\n"); err != nil {

@@ -11,10 +11,10 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/internal/ratelog"
 )
 
@@ -22,7 +22,7 @@ import (
 func TestBoundAnswers(t *testing.T) {
 	const size = 1 << 20
 	for _, version := range []int{1, 2} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			ended := make(chan error, 1)
 			s := BoundAnswers(NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 				_, err := w.Write(make([]byte, size))
@@ -74,7 +74,7 @@ func TestBoundAnswers(t *testing.T) {
 }
 
 func TestFailedHandshakesAreSummarized(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var text syncBuffer
 		network := clustertest.NewNet(1)
 		l, err := network.Listen("10.0.0.1:443")

@@ -7,13 +7,13 @@ import (
 	"io"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	pb "github.com/noriahq/noria/transport/noriapb"
 )
 
@@ -201,7 +201,7 @@ func (s *slowLimiter) Check(ctx context.Context, r bucket.Request) (bucket.Decis
 
 // A stream processes at most MaxInFlight checks, plus MaxHeld parked ones.
 func TestStreamInFlight(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		s := &slowLimiter{fake: newFake(t)}
 		conn, _ := serve(t, s, Config{MaxInFlight: 1200, MaxHeld: 100})
 		stream, err := pb.NewNoriaClient(conn).StreamChecks(t.Context())
@@ -229,7 +229,7 @@ func TestStreamInFlight(t *testing.T) {
 
 // Sync checks that fill MaxInFlight do not delay a plain check behind them.
 func TestStreamParksSyncChecks(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		s := &slowLimiter{fake: newFake(t)}
 		conn, _ := serve(t, s, Config{MaxInFlight: MaxChecks})
 		stream, err := pb.NewNoriaClient(conn).StreamChecks(t.Context())
@@ -253,7 +253,7 @@ func TestStreamParksSyncChecks(t *testing.T) {
 
 // Buffering is bounded, and is freed on disconnect.
 func TestStreamClientThatNeverReads(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := newFake(t)
 		conn, _ := serve(t, f, Config{MaxHeld: 50})
 		ctx, cancel := context.WithCancel(t.Context())

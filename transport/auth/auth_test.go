@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
@@ -18,7 +19,6 @@ import (
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/auth"
 	"github.com/noriahq/noria/transport/gateway/identity"
 	"github.com/noriahq/noria/transport/internal/capability"
@@ -86,7 +86,7 @@ routes:
 `
 
 func TestResponses(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a")
 		h := newHandler(t, c.Node("a"), twoLimits)
 		for i, s := range []struct{ method, target, client, want string }{
@@ -113,7 +113,7 @@ func TestResponses(t *testing.T) {
 }
 
 func TestHeaders(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a")
 		h := newHandler(t, c.Node("a"), twoLimits)
 		got := subRequest(t, h, "GET", "/v1/auth/web", "X-Real-IP: 192.0.2.1").Header()
@@ -134,7 +134,7 @@ func TestHeaders(t *testing.T) {
 }
 
 func TestQueueDelaysUpToRouteWait(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a")
 		h := newHandler(t, c.Node("a"), `
 limits: {all: {limit: 1/s burst 1 queue 9}}
@@ -158,7 +158,7 @@ routes: {web: {limits: [all], queue: {wait: 2s}}}
 }
 
 func TestCredentials(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a")
 		file := filepath.Join(t.TempDir(), "keys.yaml")
 		if err := os.WriteFile(file, fmt.Appendf(nil, "keys: [{sha256: %s, id: alice}]\n", identity.HashKey("sesame")), 0o600); err != nil {
@@ -190,7 +190,7 @@ routes: {web: {limits: [user, write]}}
 }
 
 func TestUnsupportedLimits(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a")
 		const limits = `
 limits:
@@ -210,7 +210,7 @@ limits:
 
 // An invalid policy changes nothing, and a nil policy has no routes.
 func TestPolicyReload(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a")
 		h, err := auth.New(auth.Config{Limiter: c.Node("a")})
 		if err != nil {
@@ -243,7 +243,7 @@ func TestHolderLost(t *testing.T) {
 		want   int
 	}{{"deny", 503}, {"allow", 200}} {
 		t.Run(rule.onLost, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				c := clustertest.Start(t, "a", "b", "c")
 				h := newHandler(t, c.Node("a"), fmt.Sprintf(`
 limits: {user: {key: [header.X-Part], limit: 2/h, on_lost: %s}}
@@ -270,7 +270,7 @@ routes: {web: {limits: [user]}}
 }
 
 func TestUntrustedProxyIsLoggedOnce(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a")
 		var text strings.Builder
 		h, err := auth.New(auth.Config{

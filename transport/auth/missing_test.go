@@ -5,9 +5,9 @@ import (
 	"log/slog"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/auth"
 )
 
@@ -18,7 +18,7 @@ func TestMissingHeadersAreLoggedOnce(t *testing.T) {
 		method = "X-Forwarded-Method or X-Original-Method"
 		local  = "127.0.0.1"
 	)
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		node := clustertest.Start(t, "a").Node("a")
 		for _, c := range []struct {
 			proxy, field  string

@@ -5,9 +5,9 @@ import (
 	"net/http/httptest"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/auth"
 )
 
@@ -98,7 +98,7 @@ func TestPathHeadersAreRejected(t *testing.T) {
 // expectStatuses sends a subrequest for each "ROUTE METHOD TARGET", which any "Name:value" may follow.
 func expectStatuses(t *testing.T, text string, statuses map[string]int) {
 	t.Helper()
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		h := newHandler(t, clustertest.Start(t, "a").Node("a"), text)
 		for request, want := range statuses {
 			words := strings.Fields(request)

@@ -13,6 +13,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"google.golang.org/grpc"
@@ -23,7 +24,6 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport"
 	"github.com/noriahq/noria/transport/bearer"
 	"github.com/noriahq/noria/transport/internal/grpctest"
@@ -128,7 +128,7 @@ func FuzzParse(f *testing.F) {
 
 // Tokens change with their file. An invalid file changes nothing.
 func TestReload(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		path := writeTokenFile(t, "a "+alice)
 		tokens, err := bearer.New(path, nil)
 		if err != nil {
@@ -274,7 +274,7 @@ func TestServerOptions(t *testing.T) {
 }
 
 func TestRevocationEndsOnlyAffectedStreams(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		path := writeTokenFile(t, "alice "+alice+"\nbob "+admin)
 		tokens, err := bearer.New(path, nil)
 		if err != nil {

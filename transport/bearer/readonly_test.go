@@ -6,9 +6,9 @@ import (
 	"os"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport"
 	"github.com/noriahq/noria/transport/bearer"
 	"github.com/noriahq/noria/transport/watch"
@@ -66,7 +66,7 @@ func TestReadOnlyTokenRequiresReaders(t *testing.T) {
 
 // An in-flight request loses admin rights when its token becomes read-only.
 func TestAdminBecomesReader(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		path := writeTokenFile(t, "root "+admin)
 		tokens, err := bearer.New(path, nil)
 		if err != nil {

@@ -6,13 +6,13 @@ import (
 	"net/netip"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/admit"
 	"github.com/noriahq/noria/transport/callers"
 )
@@ -39,7 +39,7 @@ const annLogin = "|login|identity.id=ann|"
 // withBans runs test on two nodes; see usageCluster.send.
 func withBans(t *testing.T, test func(c testService, send func(string))) {
 	t.Helper()
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		nodes := clustertest.Start(t, "a", "b")
 		c := testService{t: t, node: nodes.Node("a")}
 		var err error

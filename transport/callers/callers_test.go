@@ -4,11 +4,11 @@ import (
 	"errors"
 	"net/netip"
 	"testing"
+	"testing/synctest"
 
 	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/admit"
 	"github.com/noriahq/noria/transport/callers"
 )
@@ -17,7 +17,7 @@ import (
 
 // Until overrides and keys have synced, empty results would be misleading.
 func TestNotReadyWithoutLedger(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		n := clustertest.Start(t, "a").Node("a")
 		rules, err := admit.New(admit.Config{}.At(n))
 		if err != nil {

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
@@ -17,7 +18,6 @@ import (
 	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/admit"
 	"github.com/noriahq/noria/transport/callers"
 	"github.com/noriahq/noria/transport/gateway/identity"
@@ -105,7 +105,7 @@ func (d keyFixture) expect(secret, want string) {
 // A key works until it expires, and its secret is never stored or listed.
 func TestCreatedKey(t *testing.T) {
 	t.Parallel()
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		n := clustertest.Start(t, "a").Node("a")
 		d := newKeyFixture(t, n, "{keys: {}}")
 		now := time.Now().UTC()
@@ -146,7 +146,7 @@ func TestCreatedKey(t *testing.T) {
 // Bad requests change nothing, and errors never echo a secret.
 func TestBadKeyRequests(t *testing.T) {
 	t.Parallel()
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		n := clustertest.Start(t, "a").Node("a")
 		d, closed := newKeyFixture(t, n, "{keys: {}}"), newKeyFixture(t, n, "{header: {id: X-User}}\ntrusted_proxies: [127.0.0.1]")
 		ann, gone := d.create(callers.KeyRequest{ID: "ann"}), d.create(callers.KeyRequest{ID: "gone"})
@@ -222,7 +222,7 @@ func TestBadKeyRequests(t *testing.T) {
 // The grace period never extends the old key's expiry, which the new key inherits.
 func TestRotatedKey(t *testing.T) {
 	t.Parallel()
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		d := newKeyFixture(t, clustertest.Start(t, "a").Node("a"), withKeyFile(t, "kim"))
 		ann := d.create(callers.KeyRequest{ID: "ann", Tier: "pro", Attributes: map[string]string{"a": "b"}, Expires: "90d"})
 		brief, leaked := d.create(callers.KeyRequest{ID: "bob", Expires: "2s"}), d.create(callers.KeyRequest{ID: "eve"})
@@ -255,7 +255,7 @@ func TestRotatedKey(t *testing.T) {
 // Revocations and rotations survive garbage collection, even for keys in the key file.
 func TestRevokedKeysStayRevoked(t *testing.T) {
 	t.Parallel()
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		n := clustertest.Start(t, "a").Node("a")
 		d := newKeyFixture(t, n, withKeyFile(t, "ann", "anna", "kim"))
 		ann := d.create(callers.KeyRequest{ID: "ann", Expires: "1h"})
@@ -279,7 +279,7 @@ func TestRevokedKeysStayRevoked(t *testing.T) {
 
 func TestKeyPages(t *testing.T) {
 	t.Parallel()
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		d := newKeyFixture(t, clustertest.Start(t, "a").Node("a"), withKeyFile(t, "a", "ann", "kim", "zoe"))
 		var all []string
 		for _, id := range []string{"a", "ann", "kim", "zoe"} {
@@ -316,7 +316,7 @@ func TestKeyPages(t *testing.T) {
 // A later rotation on the other side neither revives a key nor extends a grace period.
 func TestKeyChangesAcrossNetworkPartition(t *testing.T) {
 	t.Parallel()
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c, identities := clustertest.Start(t, "a", "b", "c"), withKeyFile(t, "kim", "tom")
 		a, b := newKeyFixture(t, c.Node("a"), identities), newKeyFixture(t, c.Node("b"), identities)
 		ann, bob := a.create(callers.KeyRequest{ID: "ann"}), a.create(callers.KeyRequest{ID: "bob"})
@@ -345,7 +345,7 @@ func TestKeyChangesAcrossNetworkPartition(t *testing.T) {
 // Filters apply before paging.
 func TestKeyFilters(t *testing.T) {
 	t.Parallel()
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		d := newKeyFixture(t, clustertest.Start(t, "a").Node("a"), "{keys: {}}")
 		for id, org := range map[string]string{"ann": "sales", "bob": "presales", "Zoë": "sales", "kim": ""} {
 			d.create(callers.KeyRequest{ID: id, Org: org})

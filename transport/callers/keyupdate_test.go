@@ -7,11 +7,11 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket/keyparts"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/callers"
 )
 
@@ -30,7 +30,7 @@ func (d keyFixture) update(u callers.KeyUpdate) callers.UpdatedKeys {
 // An update changes only the given fields and never extends expiry.
 func TestUpdateKey(t *testing.T) {
 	t.Parallel()
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		d := newKeyFixture(t, clustertest.Start(t, "a").Node("a"), withKeyFile(t, "kim"))
 		old := d.create(callers.KeyRequest{ID: "ann", Tier: "pro", Org: "search", Attributes: map[string]string{"site": "fra"}})
 		next := d.rotate(callers.Rotation{ID: "ann", Grace: "1s"})
@@ -74,7 +74,7 @@ func TestUpdateKey(t *testing.T) {
 // The update is across a network partition, and outlives the rotation's garbage collection.
 func TestUpdateRevivesNoKey(t *testing.T) {
 	t.Parallel()
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		a, b := clustertest.Start(t, "a").Node("a"), clustertest.Start(t, "b").Node("b")
 		here, there := newKeyFixture(t, a, "{keys: {}}"), newKeyFixture(t, b, "{keys: {}}")
 		ann, bob := here.create(callers.KeyRequest{ID: "ann"}), here.create(callers.KeyRequest{ID: "bob"})

@@ -3,10 +3,10 @@ package callers_test
 import (
 	"net/netip"
 	"testing"
+	"testing/synctest"
 
 	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/admit"
 	"github.com/noriahq/noria/transport/callers"
 )
@@ -27,7 +27,7 @@ routes: {chat: {kind: openai, upstreams: ['http://up'], limits: [site]}}`), nil)
 		if err != nil {
 			t.Fatal(err)
 		}
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			f := &usageCluster{t: t, cluster: clustertest.Start(t, "b")}
 			if f.gatewayRules, err = admit.New(admit.Config{Policy: p}.At(f.cluster.Node("b"))); err != nil {
 				t.Fatal(err)

@@ -7,12 +7,12 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/admit"
 	"github.com/noriahq/noria/transport/callers"
 )
@@ -40,7 +40,7 @@ func withOutageCluster(t *testing.T, test func(*testing.T, *usageCluster)) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		dirs, runs := t.TempDir(), 0
 		f := &usageCluster{t: t, cluster: clustertest.StartWith(t, clustertest.Setup{Config: func(c *cluster.Config) {
 			runs++ // each run has a new disk

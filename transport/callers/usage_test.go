@@ -10,6 +10,7 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
@@ -17,7 +18,6 @@ import (
 	"github.com/noriahq/noria/bucket/keyparts"
 	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/admit"
 	"github.com/noriahq/noria/transport/callers"
 	"github.com/noriahq/noria/transport/gateway/identity"
@@ -65,7 +65,7 @@ func withUsageCluster(t *testing.T, test func(*testing.T, *usageCluster)) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := &usageCluster{t: t, cluster: clustertest.Start(t, "a", "b", "c")}
 		rulesAt := func(node string) *admit.Rules {
 			rules, err := admit.New(admit.Config{Policy: p}.At(f.cluster.Node(node)))

@@ -18,9 +18,9 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/certs"
 	"github.com/noriahq/noria/transport/watch"
 )
@@ -136,7 +136,7 @@ func (r *fixture) expectSerial(t *testing.T, when string, n int64) {
 }
 
 func TestReloadAcceptsOnlyValidCertificates(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		begins, ends := time.Now().Add(-time.Hour), time.Now().Add(1000*time.Hour)
 		r := newFixture(t, newCert(t, 1, begins, ends))
 		r.expectSerial(t, "at first", 1)

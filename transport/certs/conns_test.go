@@ -13,6 +13,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"google.golang.org/grpc"
@@ -22,7 +23,6 @@ import (
 	"google.golang.org/grpc/test/bufconn"
 
 	"github.com/noriahq/noria/bucket/testtier"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/certs"
 	"github.com/noriahq/noria/transport/reconnect"
 )
@@ -186,7 +186,7 @@ func (m *mtlsClient) watch() <-chan error {
 }
 
 func TestExpiryClosesConnections(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		ca := newAuthority(t)
 		c := newMTLSServer(t, ca)
 		began := time.Now()
@@ -214,7 +214,7 @@ func TestExpiryClosesConnections(t *testing.T) {
 func TestTimelyRenewalLosesNoCall(t *testing.T) {
 	testtier.Slow(t)
 	for _, pause := range []time.Duration{time.Second, 45 * time.Second} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			ca := newAuthority(t)
 			m := newMTLSServer(t, ca).newClient(issue(t, ca, 10*time.Minute))
 			renewed := false
@@ -237,7 +237,7 @@ func TestTimelyRenewalLosesNoCall(t *testing.T) {
 
 // Only that CA's connections close, and a brief removal changes nothing.
 func TestCARemoved(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		gone, good := newAuthority(t), newAuthority(t)
 		c := newMTLSServer(t, gone, good)
 		time.Sleep(10 * time.Second)
@@ -286,7 +286,7 @@ func TestCARemovedBeforeFirstRequest(t *testing.T) {
 		"just before": {3 * time.Second, true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				gone, good := newAuthority(t), newAuthority(t)
 				server := newMTLSServer(t, gone, good)
 				raw, err := server.http.DialContext(t.Context())
@@ -340,7 +340,7 @@ func (h fakeCredentials) ServerHandshake(conn net.Conn) (net.Conn, credentials.A
 }
 
 func TestSlowCloseDoesNotDelayOthers(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		ca := newAuthority(t)
 		pem, _, err := ca.PEM()
 		if err != nil {

@@ -13,9 +13,9 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+	"testing/synctest"
 	"time"
 
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/certs"
 )
 
@@ -148,7 +148,7 @@ func TestUrgency(t *testing.T) {
 }
 
 func TestRemind(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := &fixture{}
 		ends := time.Now().Add(time.Hour)
 		life := certs.Lifetime{File: "a.crt", Name: "a", Begins: ends.Add(-365 * day), Ends: ends}

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"google.golang.org/grpc"
@@ -19,7 +20,6 @@ import (
 	"google.golang.org/grpc/test/bufconn"
 
 	"github.com/noriahq/noria/bucket/testtier"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/certs"
 	"github.com/noriahq/noria/transport/watch"
 )
@@ -230,7 +230,7 @@ func TestNamePatterns(t *testing.T) {
 }
 
 func TestMeshReload(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		ca, next := newAuthority(t), newAuthority(t)
 		p := meshDir{t.TempDir(), "fleet", "a"}
 		p.put(t, ca, time.Hour, "spiffe://noria/fleet/node/a")
@@ -268,7 +268,7 @@ func TestMeshReload(t *testing.T) {
 // Removing a node's CA closes its connections, but certificate expiry does not.
 func TestNodeCARemoved(t *testing.T) {
 	testtier.Slow(t)
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		gone, next := newAuthority(t), newAuthority(t)
 		p := meshDir{t.TempDir(), "fleet", "b"}
 		p.put(t, gone, time.Hour, "spiffe://noria/fleet/node/b")

@@ -8,6 +8,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"google.golang.org/grpc"
@@ -15,7 +16,6 @@ import (
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/limiter"
 	"github.com/noriahq/noria/transport/api"
 	"github.com/noriahq/noria/transport/client"
@@ -28,7 +28,7 @@ import (
 
 // Through clients of three nodes, 60 parallel correct passwords all run and clear a failure. Of 60 wrong ones, 5 run.
 func TestTry(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := newLeaseFixture(t, "sliding 5 per 15m ban 1h", "a", "b", "c")
 		var ls []*limiter.Limiter
 		for _, name := range f.Names() {
@@ -62,7 +62,7 @@ func TestTry(t *testing.T) {
 
 // Peek reports when the oldest token of a sliding window returns.
 func TestPeekOfSlidingWindow(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := newLeaseFixture(t, "sliding 2 per 10s", "a", "b")
 		c, _ := f.client("b")
 		f.check(c)
@@ -78,7 +78,7 @@ func TestPeekOfSlidingWindow(t *testing.T) {
 func TestBlockAndLeases(t *testing.T) {
 	testtier.Slow(t)
 	for _, text := range []string{"2000/s", "2000/s ban 1m", "sliding 2000 per 1s"} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			f := newLeaseFixture(t, text, "a", "b")
 			c, _ := f.client("b")
 			hammer := func() (last bucket.Decision) {
@@ -130,7 +130,7 @@ func (n failingNode) Check(context.Context, bucket.Request) (bucket.Decision, er
 // The fallback does not hide a holder's rejection. In an outage it bans nobody, and has no share of
 // a sliding window or of a limit with a ban.
 func TestFallbackAndBans(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		want := bucket.ErrBansFull
 		c := degradingClient(t, api.NewGRPC(failingNode{err: fmt.Errorf("%w: details", want)}, api.Config{}))
 		if _, err := c.Peek(t.Context(), "k", limit(t, "5/s ban 1h")); !errors.Is(err, want) ||
@@ -150,7 +150,7 @@ func TestFallbackAndBans(t *testing.T) {
 
 // The fallback replaces a full node only for limits without a ban.
 func TestFallbackWhenFull(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := degradingClient(t, api.NewGRPC(failingNode{err: bucket.ErrFull}, api.Config{}))
 		for text, want := range map[string]error{"5/s ban 1h": bucket.ErrFull, "5/s": nil} {
 			d, err := c.Check(t.Context(), bucket.Request{Key: text, Limit: limit(t, text), Cost: 1, OnLost: bucket.Allow})

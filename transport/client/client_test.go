@@ -17,12 +17,11 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/testtier"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/client"
 )
 
 func TestAllFieldsRoundTrip(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := newFakeCluster(t, "a:1")
 		c := f.client()
 		want := []bucket.Request{
@@ -61,7 +60,7 @@ func TestAllFieldsRoundTrip(t *testing.T) {
 }
 
 func TestConcurrentChecksAreBatched(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := newFakeCluster(t, "a:1")
 		c := f.client()
 		const callers, each = 100, 50
@@ -101,7 +100,7 @@ func TestConcurrentChecksAreBatched(t *testing.T) {
 }
 
 func TestBatchesFitMessageLimit(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := newFakeCluster(t, "a:1")
 		c := f.client()
 		var all sync.WaitGroup
@@ -134,7 +133,7 @@ func TestBatchesFitMessageLimit(t *testing.T) {
 
 func TestGracefulStopLosesNoCall(t *testing.T) {
 	testtier.Slow(t)
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := newFakeCluster(t, "a:1", "b:1")
 		c := f.client()
 		var allowed, stop atomic.Int64
@@ -186,7 +185,7 @@ func (f *fakeCluster) block(c *client.Client, r bucket.Request) (n *node, name s
 
 // In-flight calls return ErrLost, unless an ID makes them safe to retry elsewhere.
 func TestNodeKilled(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := newFakeCluster(t, "a:1", "b:1")
 		c := f.client()
 		r := bucket.Request{Key: "k", Limit: limit(t, "quota 10"), Cost: 1}
@@ -224,7 +223,7 @@ func TestNodeKilled(t *testing.T) {
 }
 
 func TestUnavailableUntilNodeStarts(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := newFakeCluster(t)
 		c := f.client("a:1", "b:1")
 		r := bucket.Request{Key: "k", Limit: limit(t, "quota 10"), Cost: 1}
@@ -244,7 +243,7 @@ func TestUnavailableUntilNodeStarts(t *testing.T) {
 }
 
 func TestContextAndCloseEndBlockedCalls(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := newFakeCluster(t, "a:1")
 		f.nodes["a:1"].blocked = make(chan struct{})
 		c, err := client.New(client.Config{
@@ -287,7 +286,7 @@ func TestContextAndCloseEndBlockedCalls(t *testing.T) {
 }
 
 func TestLateResponseIsDiscarded(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := newFakeCluster(t, "a:1")
 		c := f.client()
 		blocked := make(chan struct{})
@@ -306,7 +305,7 @@ func TestLateResponseIsDiscarded(t *testing.T) {
 }
 
 func TestFailoverFromHungNode(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := newFakeCluster(t, "a:1", "b:1")
 		c := f.client()
 		r := bucket.Request{Key: "k", Limit: limit(t, "quota 10"), Cost: 1}
@@ -366,7 +365,7 @@ func TestSettle(t *testing.T) {
 }
 
 func TestReconnectAfterMaxConnAge(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := newFakeCluster(t)
 		f.age = time.Minute
 		f.add("a:1")

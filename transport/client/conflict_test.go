@@ -5,11 +5,11 @@ import (
 	"os/exec"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"google.golang.org/grpc"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/limiter"
 	"github.com/noriahq/noria/transport/client"
 )
@@ -22,7 +22,7 @@ func TestLinksNoMemberlist(t *testing.T) {
 }
 
 func TestWarnsOnceIfLimitsShareKey(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var log strings.Builder
 		c, err := client.New(client.Config{
 			Targets: []string{"a:1"}, Logger: slog.New(slog.NewTextHandler(&log, nil)),

@@ -13,7 +13,6 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/limiter"
 	"github.com/noriahq/noria/transport/client"
 )
@@ -35,7 +34,7 @@ func (f *fakeCluster) clientWith(c client.Config, addrs ...string) *client.Clien
 
 // bucket.Share admits the client's fraction of the rate, and none of the burst.
 func TestFallbackAppliesOnLostRule(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := newFakeCluster(t)
 		c := f.clientWith(client.Config{Degrade: true, Clients: 4}, "a:1")
 		rate := bucket.Request{Key: "k", Limit: limit(t, "100/s burst 200"), Cost: 1}
@@ -77,7 +76,7 @@ func TestFallbackAppliesOnLostRule(t *testing.T) {
 }
 
 func TestFallbackIsAllOrNothing(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := newFakeCluster(t)
 		c := f.clientWith(client.Config{Degrade: true, Clients: 1}, "a:1")
 		rate := bucket.Request{Key: "k", Limit: limit(t, "10/s"), Cost: 10}
@@ -98,7 +97,7 @@ func TestFallbackIsAllOrNothing(t *testing.T) {
 }
 
 func TestTimeoutOverridesLongerContext(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := newFakeCluster(t, "a:1")
 		f.nodes["a:1"].blocked = make(chan struct{})
 		defer close(f.nodes["a:1"].blocked)
@@ -124,7 +123,7 @@ func TestTimeoutOverridesLongerContext(t *testing.T) {
 }
 
 func TestWait(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := newFakeCluster(t, "a:1").client()
 		r := bucket.Request{Key: "k", Limit: limit(t, "10/s burst 1"), Cost: 1}
 		began := time.Now()
@@ -150,7 +149,7 @@ func TestWait(t *testing.T) {
 }
 
 func TestLimiter(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		ctx := t.Context()
 		l, err := limiter.New(limiter.Config{Cluster: newFakeCluster(t, "a:1").client(), Limit: limit(t, "quota 10")})
 		if err != nil {
@@ -179,7 +178,7 @@ func TestLimiter(t *testing.T) {
 }
 
 func TestDegradeWaitsOnlyForLivingNode(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := newFakeCluster(t, "a:1")
 		f.nodes["a:1"].blocked = make(chan struct{})
 		time.AfterFunc(4*time.Second, func() { close(f.nodes["a:1"].blocked) })
@@ -197,7 +196,7 @@ func TestDegradeWaitsOnlyForLivingNode(t *testing.T) {
 }
 
 func TestWaitTakesNoLateTurn(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := newFakeCluster(t, "a:1").client()
 		r := bucket.Request{Key: "k", Limit: limit(t, "1/s burst 1 queue 50"), Cost: 1}
 		ctx, cancel := context.WithTimeout(t.Context(), 800*time.Millisecond)

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"google.golang.org/grpc"
@@ -12,7 +13,6 @@ import (
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/transport/client"
 	pb "github.com/noriahq/noria/transport/noriapb"
@@ -23,7 +23,7 @@ import (
 
 // Leases decide 99% of a hot key's checks, and Close refunds the rest.
 func TestLease(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		overGRPC := clustertest.Setup{
 			Transport: func(n *clustertest.Net, host string) protocol.Transport { return &lazyTransport{net: n, host: host} },
 		}
@@ -57,7 +57,7 @@ func TestLeaseShared(t *testing.T) {
 	testtier.SkipUnderRace(t)
 	for _, l := range []string{"300/s burst 500", "300/s burst 100", "200/s burst 1500"} {
 		t.Run(l, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				f := newLeaseFixture(t, l, "a", "b", "c")
 				one, _ := f.client("a")
 				two, _ := f.client("b")
@@ -99,7 +99,7 @@ func TestLeaseNeverExceedsLimitUnderFaults(t *testing.T) {
 	}
 	for name, fault := range faults {
 		t.Run(name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				f := newLeaseFixture(t, "300/s burst 300", "a", "b", "c", "d")
 				one, host := f.client("b")
 				two, _ := f.client("b", "c")
@@ -129,7 +129,7 @@ func TestLeaseNeverExceedsLimitUnderFaults(t *testing.T) {
 // beyond the limit.
 func overshootAfterStall(t *testing.T, bug *bug) (over int64) {
 	for _, silent := range []time.Duration{0, 450 * time.Millisecond, 600 * time.Millisecond, 800 * time.Millisecond} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			f := newLeaseFixture(t, "10000/s burst 1000", "a", "b")
 			c, host := f.clientWith(bug, "b")
 			f.load(600*time.Millisecond, 1500, c)
@@ -145,7 +145,7 @@ func overshootAfterStall(t *testing.T, bug *bug) (over int64) {
 
 // overshootUnderContention does the same with demand above the limit.
 func overshootUnderContention(t *testing.T, bug *bug) (over int64) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := newLeaseFixture(t, "400/s burst 1000", "a", "b")
 		one, _ := f.clientWith(bug, "a")
 		two, _ := f.clientWith(bug, "b")
@@ -178,7 +178,7 @@ func TestLeaseExact(t *testing.T) {
 }
 
 func TestLeaseExpiresDuringStall(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := newLeaseFixture(t, "1000/s", "a", "b")
 		c, host := f.client("b")
 		f.load(time.Second, 300, c)
@@ -195,7 +195,7 @@ func TestLeaseExpiresDuringStall(t *testing.T) {
 
 // Reset refills the bucket except for leased tokens.
 func TestLeaseReset(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := newLeaseFixture(t, "1000/s burst 100000", "a", "b")
 		f.spendHalf()
 		c, _ := f.client("b")
@@ -213,7 +213,7 @@ func TestLeaseReset(t *testing.T) {
 func TestLeaseOfUnclosedClients(t *testing.T) {
 	testtier.Slow(t)
 	for l, most := range map[string]int64{"1000/s burst 1000000": 1000, "100/m burst 100000": 0, "500/h burst 100000": 0} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			f := newLeaseFixture(t, l, "a", "b")
 			f.spendHalf()
 			for range 20 {
@@ -231,7 +231,7 @@ func TestLeaseOfUnclosedClients(t *testing.T) {
 }
 
 func TestLeaseSkipsIneligibleRequests(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := newLeaseFixture(t, "10000/s burst 5000", "a", "b")
 		c, _ := f.client("a")
 		f.load(time.Second, 1000, c)
@@ -261,7 +261,7 @@ func TestLeaseSkipsIneligibleRequests(t *testing.T) {
 // A denial by another limit refunds the lease.
 func TestLeaseInCheckAll(t *testing.T) {
 	testtier.Slow(t)
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := newLeaseFixture(t, "2000/s burst 1000000", "a", "b")
 		f.spendHalf()
 		c, _ := f.client("b")
@@ -308,7 +308,7 @@ func TestLeaseInCheckAll(t *testing.T) {
 func TestLeaseBackoffAtOlderNode(t *testing.T) {
 	testtier.Slow(t)
 	testtier.SkipUnderRace(t)
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := newFakeCluster(t, "a:1")
 		requests := 0
 		count := &bug{before: func(*pb.LendRequest) { requests++ }}
@@ -333,7 +333,7 @@ func TestLeaseBackoffAtOlderNode(t *testing.T) {
 }
 
 func TestNoLeases(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := newLeaseFixture(t, "10000/s burst 1000", "a")
 		c, err := client.New(client.Config{Targets: []string{f.api("a")}, NoLeases: true, DialOptions: []grpc.DialOption{
 			grpc.WithContextDialer(func(ctx context.Context, addr string) (net.Conn, error) { return f.Net.Dial(ctx, f.Net.Host(), addr) }),

@@ -18,7 +18,6 @@ import (
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -135,7 +134,7 @@ func decodeEvents[T any](t *testing.T, stream, name string) (all []T) {
 }
 
 func TestStateHasLostSpending(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		w, stop := get(newTestConsole(t, newFakeNode(t, func(round int64) []cluster.Report {
 			all := twoMembers(round)
 			all[0].Unknown, all[1].Unknown, all[1].JournalFails = 1, 2, true
@@ -151,7 +150,7 @@ func TestStateHasLostSpending(t *testing.T) {
 
 // Reports merge into one state, and members are polled only while a client watches.
 func TestLive(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := newFakeNode(t, twoMembers)
 		c := newTestConsole(t, f, true)
 		time.Sleep(time.Minute)
@@ -198,7 +197,7 @@ func TestLive(t *testing.T) {
 }
 
 func TestKeysAreForAdmins(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		for _, admin := range []bool{false, true} {
 			f := newFakeNode(t, twoMembers)
 			c := newTestConsole(t, f, admin)
@@ -250,7 +249,7 @@ func TestKeysAreForAdmins(t *testing.T) {
 
 // Close ends streams immediately, and MaxListeners is enforced.
 func TestStreamsEnd(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := newTestConsole(t, newFakeNode(t, twoMembers), false)
 		one, stopOne := get(c, "/console/live")
 		_, stopTwo := get(c, "/console/live?only=events")
@@ -285,7 +284,7 @@ func TestStreamsEnd(t *testing.T) {
 }
 
 func TestStreamEndsOnAdminRevocation(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var is atomic.Bool
 		is.Store(true)
 		c, err := New(Config{Node: newFakeNode(t, twoMembers), Admin: func(*http.Request) bool { return is.Load() }})
@@ -311,7 +310,7 @@ func last(s string, n int) string { return s[max(0, len(s)-n):] }
 
 // The holder is shown as dead for as long as it counts toward the quorum.
 func TestHolderMissingBeforeFirstPoll(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f, forgotten := newFakeNode(t, twoMembers), time.Now().Add(3*departedTTL)
 		f.missing = func() []ring.Member {
 			if time.Now().Before(forgotten) {
@@ -336,7 +335,7 @@ func TestHolderMissingBeforeFirstPoll(t *testing.T) {
 
 func TestStateExplainsOutage(t *testing.T) {
 	for outage, isShown := range map[time.Duration]bool{0: false, minOutage / 2: false, minOutage: true} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			f := newFakeNode(t, twoMembers)
 			f.outage, f.missing = outage, func() []ring.Member { return []ring.Member{"c", "d"} }
 			w, stop := get(newTestConsole(t, f, false), "/console/live")
@@ -363,7 +362,7 @@ func TestLeaverWithVoteIsExplained(t *testing.T) {
 
 // An unresponsive member keeps its last partitions. A departed one is shown for a while.
 func TestUnresponsiveAndDepartedMembers(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := newFakeNode(t, func(round int64) []cluster.Report {
 			all := twoMembers(min(round, 2))
 			switch {

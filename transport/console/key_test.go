@@ -8,17 +8,17 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 // The inspector marks exactly the keys whose spend is missing.
 func TestInspectorMarksUnknownSpend(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		dirs, runs := t.TempDir(), 0
 		nodes := clustertest.StartWith(t, clustertest.Setup{Config: func(c *cluster.Config) {
 			runs++ // each run has a new disk

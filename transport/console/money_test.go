@@ -6,13 +6,13 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 func TestMoneyKeyIsShownInDollars(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c, err := New(Config{Node: clustertest.Start(t, "a").Node("a"), Admin: func(*http.Request) bool { return true }})
 		if err != nil {
 			t.Fatal(err)

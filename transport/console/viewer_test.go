@@ -5,10 +5,10 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/cluster"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/ledger"
 	"github.com/noriahq/noria/cluster/telemetry"
 )
@@ -30,7 +30,7 @@ func TestChangesAreForAdmins(t *testing.T) {
 		all[1].Hot = []cluster.HotKey{{Key: "6:tokens3:zoe", Rate: 7}}
 		return all
 	}
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := newTestConsole(t, newFakeNode(t, reports), false)
 		for _, admin := range []bool{false, true} { // redaction must not affect the next viewer
 			c.config.Admin = func(*http.Request) bool { return admin }

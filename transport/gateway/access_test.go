@@ -7,15 +7,15 @@ import (
 	"os"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/gateway/identity"
 )
 
 // A route rejects what its settings exclude and its budgets cannot meter, and nothing else.
 func TestAllowedCalls(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		node, prices := startCluster(t, "a").Node("a"), pricesSection(t, testPrices)
 		const session, tuning = "POST /v1/realtime/client_secrets", "POST /v1/fine_tuning/jobs"
 		for _, c := range []struct {
@@ -68,7 +68,7 @@ routes: {r: {kind: openai, path: /models, upstream_path: /, upstreams: ["http://
 
 // A WebSocket survives a reload, but not the expiry or removal of its key, wherever the handshake had that key.
 func TestWebSocketEndsWithItsKey(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		const text = "identities: {keys: {file: %q}, anonymous: allow}\nroutes: {r: {upstreams: [\"http://up\"]}}"
 		path := keyFile(t)
 		keys := fmt.Sprintf("keys: [{sha256: %s, id: ann}, {sha256: %s, id: ann}, {sha256: %s, id: ann, expires: %q}]",
@@ -102,7 +102,7 @@ func TestWebSocketEndsWithItsKey(t *testing.T) {
 
 // A route for OAuth metadata serves that document without credentials, and nothing else.
 func TestMetadataRouteIsPublic(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		const path = "/.well-known/oauth-protected-resource"
 		r := newFixture(t, fmt.Sprintf(`
 identities: {keys: {file: %q}, anonymous: deny}

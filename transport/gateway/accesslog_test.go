@@ -18,7 +18,6 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/gateway"
 )
 
@@ -42,7 +41,7 @@ func accessLogLines(t *testing.T, log *syncBuffer) []map[string]any {
 }
 
 func TestAccessLogFields(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		log := &syncBuffer{}
 		r := newFixture(t, tokenPolicy+"  web: {path: /web, methods: [GET], anonymous: allow, upstreams: [\"http://up\"]}\n",
 			hosts{"up": delayed(usageUpstream(11, 30))}, withAccessLog(log))
@@ -93,7 +92,7 @@ func TestAccessLogFields(t *testing.T) {
 }
 
 func TestAccessLogCountsTokensAfterDisconnect(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		log := &syncBuffer{}
 		r := newFixture(t, tokenPolicy, hosts{"up": usageUpstream(11, 30)}, withAccessLog(log))
 		ctx, leave := context.WithTimeout(t.Context(), 1500*time.Millisecond)
@@ -117,7 +116,7 @@ func TestAccessLogCountsTokensAfterDisconnect(t *testing.T) {
 }
 
 func TestAccessLogEscapesAndTruncates(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		log := &syncBuffer{}
 		r := newFixture(t, tokenPolicy, hosts{"up": usageUpstream(1, 1)}, withAccessLog(log))
 		evil := "m\n{\"status\":200}\x1b[2J\u009b2J\u202e\U000e0041"
@@ -156,7 +155,7 @@ func (s *blockingWriter) Write(p []byte) (int, error) {
 }
 
 func TestAccessLogDropsLinesWhenBlocked(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		log := &blockingWriter{free: make(chan struct{})}
 		r := newFixture(t, tokenPolicy, hosts{"up": usageUpstream(1, 1)}, withAccessLog(log))
 		began := time.Now()
@@ -191,7 +190,7 @@ func (f *failingWriter) Write(p []byte) (int, error) {
 }
 
 func TestAccessLogRecoversFromFullDisk(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		log := &failingWriter{}
 		r := newFixture(t, tokenPolicy, hosts{"up": usageUpstream(1, 1)}, withAccessLog(log))
 		for i, is := range []bool{false, true, false} {
@@ -208,7 +207,7 @@ func TestAccessLogRecoversFromFullDisk(t *testing.T) {
 
 // Tokens are counted by route, model and tier, with bounded cardinality.
 func TestTokensByModel(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t, `
 identities:
   header: {id: X-User, tier: X-Tier}

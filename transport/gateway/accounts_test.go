@@ -13,13 +13,13 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/money"
 	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/gateway"
 )
 
@@ -143,7 +143,7 @@ trusted_proxies: [192.0.2.0/24]
 identities: {header: {id: X-User}, anonymous: deny}
 limits:` + strings.ReplaceAll(policy, "DIR", dir)
 	t.Run(name, func(t *testing.T) {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			c := &accountCluster{t: t, policy: policy, cluster: startCluster(t, "a", "b", "c")}
 			c.first, c.second = &account{keys: map[string]bool{}}, &account{keys: map[string]bool{}}
 			for _, name := range c.cluster.Names() {

@@ -5,9 +5,8 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
-
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 // The gateway adds stream_options and max_tokens to LLM calls, and retries without a field that the
@@ -16,7 +15,7 @@ import (
 
 // Only an error that names a field changes later calls, and only those to that model.
 func TestRejectedFieldsAreLearnedPerModel(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var complaint string
 		p := &fakeProvider{respond: func(body string) (int, string) {
 			switch {
@@ -54,7 +53,7 @@ func TestRejectedFieldsAreLearnedPerModel(t *testing.T) {
 
 // The retries stop when the budget is spent. Other limits count each call once.
 func TestRetriesWithoutMaxTokensAreSerialized(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		p := &fakeProvider{respond: func(body string) (int, string) {
 			time.Sleep(100 * time.Millisecond)
 			if strings.Contains(body, "max_") {

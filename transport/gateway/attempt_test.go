@@ -11,13 +11,13 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/middleware"
 	"github.com/noriahq/noria/transport/middleware/rules"
 )
@@ -64,7 +64,7 @@ type loginFixture struct {
 func withLoginFixtures(t *testing.T, text string, test func(*testing.T, *loginFixture)) {
 	for _, adapter := range []string{"gateway", "middleware"} {
 		t.Run(adapter, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				r := &loginFixture{t: t, cluster: startCluster(t, "a", "b", "c")}
 				for _, name := range r.cluster.Names() {
 					n := r.cluster.Node(name)
@@ -260,7 +260,7 @@ func TestAttemptsSurviveFailover(t *testing.T) {
 
 // A request that reaches no upstream is refunded, even if the gateway's 502 would count.
 func TestAttemptsWithoutUpstream(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t, loginPolicy("limit: quota 1, count: [5xx]"), nil)
 		for range 2 {
 			if res, body := r.do(http.MethodPost, "/", "password"); res.StatusCode != http.StatusBadGateway {
@@ -273,7 +273,7 @@ func TestAttemptsWithoutUpstream(t *testing.T) {
 
 // A sliding token limit is charged the usage, not the estimate, and its rejection is no hard quota.
 func TestSlidingTokens(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t, "limits: {tokens: {unit: llm_tokens, limit: sliding 1000 per 1h}}\nroutes: {llm: {kind: openai, upstreams: [http://up], limits: [tokens]}}",
 			hosts{"up": http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 				w.Header().Set("Content-Type", "application/json")

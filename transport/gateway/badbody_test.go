@@ -4,14 +4,13 @@ import (
 	"net/http"
 	"slices"
 	"testing"
-
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
+	"testing/synctest"
 )
 
 // Rejected bodies count toward address limits, in buckets that valid requests do not use.
 func TestRejectedBodiesAreChargedByAddress(t *testing.T) {
 	for _, count := range []string{"", ", count: [200]"} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			r := newFixture(t, `
 limits:
   address: {key: client.ip, limit: 2/h`+count+`}

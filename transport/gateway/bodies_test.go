@@ -22,7 +22,6 @@ import (
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/gateway"
 )
 
@@ -84,7 +83,7 @@ func TestBufferedBodiesArriveUnchanged(t *testing.T) {
 	}{{"memory", 64 << 20, -1}, {"files", 1, 64 << 20}} {
 		t.Run(where.name, func(t *testing.T) {
 			dir := t.TempDir()
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				r := newFixture(t, largeBodyPolicy, hosts{"up": http.HandlerFunc(echoBody)}, func(c *gateway.Config) {
 					c.BodyMemory, c.BodyFiles, c.BodyDir = where.memory, where.files, dir
 				})
@@ -141,7 +140,7 @@ func TestLargeBodiesAreEdited(t *testing.T) {
 	testtier.Slow(t)
 	dir := t.TempDir()
 	for _, memory := range []int64{64 << 20, 1} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			var seen []string
 			r := newFixture(t, largeBodyPolicy, hosts{"up": http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 				b, _ := io.ReadAll(r.Body)
@@ -178,7 +177,7 @@ func TestLargeBodiesAreEdited(t *testing.T) {
 
 func TestLargeBodiesAreRetried(t *testing.T) {
 	dir := t.TempDir()
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var calls atomic.Int64
 		r := newFixture(t, largeBodyPolicy, hosts{"up": http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			if calls.Add(1) == 1 {
@@ -207,7 +206,7 @@ func TestRejectedBeforeBody(t *testing.T) {
 		for _, version := range []int{1, 2} {
 			for _, way := range []string{"announced", "chunked", "expect"} {
 				t.Run(fmt.Sprintf("%s/%d/%s", c.route, version, way), func(t *testing.T) {
-					bubble.Test(t, func(t *testing.T) {
+					synctest.Test(t, func(t *testing.T) {
 						end, log := make(chan struct{}), &syncBuffer{}
 						r := newFixture(t, largeBodyPolicy, hosts{"up": http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 							if c.route == "slots" {
@@ -266,7 +265,7 @@ func TestRejectedBeforeBody(t *testing.T) {
 
 // A client that reads only after uploading still gets the rejection, and can reuse the connection.
 func TestEarlyRejectionArrives(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t, largeBodyPolicy, hosts{"up": http.HandlerFunc(hello)})
 		r.do("POST", "/user/v1/chat/completions", bodyOf(100, ""), "X-User", "ann")
 		conn, err := r.dial(t.Context(), "", "")
@@ -329,7 +328,7 @@ func (c *countingReader) Read(p []byte) (int, error) {
 func (*countingReader) Close() error { return nil }
 
 func TestLargeCallIsChargedOnce(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t, strings.ReplaceAll(largeBodyPolicy, "user: {key: [identity.id], limit: 1/h}",
 			"user: {key: [identity.id], limit: 3/h}"), hosts{"up": http.HandlerFunc(hello)})
 		for i, want := range []int{200, 429, 429} { // the per-model limit needs the body
@@ -357,7 +356,7 @@ func (a *countingLimiter) Check(ctx context.Context, r bucket.Request) (bucket.D
 }
 
 func TestSmallBodiesAreCheckedOnce(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var l countingLimiter
 		r := newFixture(t, largeBodyPolicy, hosts{"up": http.HandlerFunc(hello)}, func(c *gateway.Config) {
 			l.Node = c.Limiter.(*cluster.Node)
@@ -408,7 +407,7 @@ func (m emptyPeekLimiter) CheckAll(ctx context.Context, rs []bucket.Request) (bu
 }
 
 func TestFalseEmptyPeekChargesNothing(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t, `
 limits:
   client: {key: client.ip, limit: 3/h}
@@ -440,7 +439,7 @@ func TestBodyStoreFull(t *testing.T) {
 		files int64
 		fit   int
 	}{{-1, 2}, {1_230_000, 3}} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			r := newFixture(t, largeBodyPolicy, hosts{"up": http.HandlerFunc(hello)}, func(g *gateway.Config) {
 				g.BodyMemory, g.BodyFiles, g.BodyDir = memory, c.files, dir
 			})
@@ -491,7 +490,7 @@ func TestBodyStoreFull(t *testing.T) {
 }
 
 func TestPlainBodiesStreamWhenStoreIsFull(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t, largeBodyPolicy, hosts{"up": http.HandlerFunc(echoBody)}, func(c *gateway.Config) {
 			c.BodyMemory, c.BodyFiles = 1, -1
 		})
@@ -507,7 +506,7 @@ func TestOneCallerCannotFillBodyStore(t *testing.T) {
 	testtier.Slow(t)
 	dir := t.TempDir()
 	for _, most := range []struct{ memory, files int64 }{{6 << 20, -1}, {1, 3 << 20}} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			r := newFixture(t, largeBodyPolicy, hosts{"up": http.HandlerFunc(hello)}, func(c *gateway.Config) {
 				c.BodyMemory, c.BodyFiles, c.BodyDir = most.memory, most.files, dir
 			})
@@ -534,7 +533,7 @@ func TestOneCallerCannotFillBodyStore(t *testing.T) {
 
 func TestMissingBodyDirectory(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "gone")
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t, largeBodyPolicy, hosts{"up": http.HandlerFunc(hello)}, func(c *gateway.Config) {
 			c.BodyMemory, c.BodyDir = 1<<20, dir
 		})
@@ -560,7 +559,7 @@ func TestStaleBodyFilesAreRemoved(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		newFixture(t, largeBodyPolicy, hosts{"up": http.HandlerFunc(hello)}, func(c *gateway.Config) { c.BodyDir = dir })
 		synctest.Wait()
 	})
@@ -571,7 +570,7 @@ func TestStaleBodyFilesAreRemoved(t *testing.T) {
 }
 
 func TestBodyIsFreedWhileResponseStreams(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t, largeBodyPolicy, hosts{"up": http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			_, _ = io.Copy(io.Discard, r.Body)
 			_ = http.NewResponseController(w).Flush()
@@ -594,7 +593,7 @@ func TestLLMRoutesAccept32MiB(t *testing.T) {
 	testtier.Slow(t)
 	testtier.SkipUnderRace(t)
 	const most = 32 << 20
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		discard := http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { _, _ = io.Copy(io.Discard, r.Body) })
 		r := newFixture(t, `routes: {ai: {kind: anthropic, upstreams: ["http://up"]}}`, hosts{"up": discard},
 			func(c *gateway.Config) { c.BodyFiles = -1 })

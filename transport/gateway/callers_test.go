@@ -8,11 +8,11 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/golang-jwt/jwt/v5"
 
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/gateway/identity"
 )
 
@@ -28,7 +28,7 @@ func keyFile(t *testing.T) string {
 
 // A key works wherever vendor SDKs send it, and only the key is stripped.
 func TestAPIKeyInVendorHeaders(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		seen := make(chan *http.Request, 1)
 		r := newFixture(t, fmt.Sprintf(`
 identities:
@@ -72,7 +72,7 @@ routes:
 }
 
 func TestAnonymousDenied(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		keys := keyFile(t)
 		for name, policy := range map[string]string{
 			"everywhere": `
@@ -112,7 +112,7 @@ func TestEqualIDs(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, shared := range []bool{false, true} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			log := &syncBuffer{}
 			r := newFixture(t, fmt.Sprintf(`
 identities:
@@ -161,7 +161,7 @@ routes:
 }
 
 func TestModelDeniedToOneTier(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t, `
 identities:
   header: {id: X-User, tier: X-Tier}
@@ -186,7 +186,7 @@ routes:
 
 // The client's address comes only from the header that the policy names.
 func TestClientHeader(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t, `
 trusted_proxies: [192.0.2.0/24]
 client_header: CF-Connecting-IP

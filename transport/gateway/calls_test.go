@@ -9,8 +9,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
-
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
+	"testing/synctest"
 )
 
 // echoWithUsage echoes the body and reports 600 tokens.
@@ -30,7 +29,7 @@ func TestTokenLimitAppliesToAllPaths(t *testing.T) {
 	for _, path := range []string{
 		"/v1/responses/compact", "/v1/rerank", "/v1/v9/dreams", "/v1/api/chat", "/v1/x/models/m:generateContent",
 	} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			r := newFixture(t, tokenPolicy, hosts{"up": echoWithUsage()})
 			const body = `{"model":"m","prompt":"a","max_output_tokens":10,"options":{"num_predict":10},"generationConfig":{"maxOutputTokens":10}}`
 			for i, want := range []int{200, 200, 429} {
@@ -64,7 +63,7 @@ func TestModelIsFoundOnAllPaths(t *testing.T) {
 		{"POST", "/v1/audio/transcriptions", form, "multipart/form-data; boundary=x"},
 		{"GET", "/v1/realtime?model=expensive", "", ""},
 	} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			r := newFixture(t, expensiveModelPolicy, hosts{"up": echoWithUsage()})
 			for i, want := range []int{200, 429} {
 				if res, text := r.do(c.method, c.path, c.body, "Content-Type", c.kind); res.StatusCode != want {
@@ -86,7 +85,7 @@ func TestStreamOptions(t *testing.T) {
 		{strings.Replace(tokenPolicy, "openai: {", "openai: {llm: {include_usage: false}, ", 1), false},
 		{expensiveModelPolicy, false},
 	} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			var edited atomic.Bool
 			r := newFixture(t, c.policy, hosts{"up": http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 				got, _ := io.ReadAll(r.Body)
@@ -104,7 +103,7 @@ func TestStreamOptions(t *testing.T) {
 }
 
 func TestCompressedRequests(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t, tokenPolicy, hosts{"up": echoWithUsage()})
 		var b bytes.Buffer
 		z := gzip.NewWriter(&b)
@@ -124,7 +123,7 @@ func TestCompressedRequests(t *testing.T) {
 }
 
 func TestUnknownPathsAreDenied(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t, strings.Replace(tokenPolicy, "openai: {", "openai: {llm: {unknown_paths: deny}, ", 1),
 			hosts{"up": echoWithUsage()})
 		for path, want := range map[string]int{"/v1/v9/dreams": 403, "/v1/files": 200, "/v1/embeddings": 200} {
@@ -140,7 +139,7 @@ func TestUnknownPathsAreDenied(t *testing.T) {
 
 // A call with an estimate of zero tokens is charged by its response, and rejected once nothing is left.
 func TestTokensWithoutEstimate(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t, tokenPolicy, hosts{"up": echoWithUsage()})
 		for i, want := range []int{200, 200, 429} {
 			res, text := r.do("POST", "/v1/embeddings", `{"model":"m","input":""}`, "X-User", "ann")
@@ -154,7 +153,7 @@ func TestTokensWithoutEstimate(t *testing.T) {
 
 func TestResponsesWithoutOutputAreFree(t *testing.T) {
 	for _, status := range []int{204, 302, 307, 404, 500} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			r := newFixture(t, tokenPolicy, hosts{"up": http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 				w.Header().Set("Location", "/elsewhere")
 				w.WriteHeader(status)
@@ -177,7 +176,7 @@ func TestCreatingCallsAreNotRetried(t *testing.T) {
 		"/v1/chat/completions": 2, "/v1/embeddings": 2, "/v1/batches": 1, "/v1/videos": 1, "/v1/fine_tuning/jobs": 1,
 		"/v1/threads/t/messages": 1,
 	} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			var calls atomic.Int64
 			fails := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 				calls.Add(1)
@@ -196,7 +195,7 @@ routes: {llm: {path: /, kind: openai, upstreams: ["http://a", "http://b"], limit
 }
 
 func TestUpstreamGetsOnlyPolicyCredential(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var got http.Header
 		r := newFixture(t, `
 limits: {all: {key: [], limit: 100/s}}
@@ -212,7 +211,7 @@ routes:
 
 // A zero-weight model is free, even for exhausted callers.
 func TestFreeModel(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t, `
 limits: {tokens: {unit: llm_tokens, key: [], limit: quota 1000}}
 routes:
@@ -240,7 +239,7 @@ func TestCreatingCallsAreNotRetriedAfterDisconnect(t *testing.T) {
 	for path, want := range map[string]int64{
 		"/v1/chat/completions": 2, "/v1/messages/batches": 1, "/v1/models/m:batchGenerateContent": 1, "/v1/images/generations": 1,
 	} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			var calls atomic.Int64
 			breaks := http.HandlerFunc(func(http.ResponseWriter, *http.Request) {
 				calls.Add(1)
@@ -260,7 +259,7 @@ routes: {llm: {path: /, kind: openai, upstreams: ["http://a", "http://b"], limit
 
 func TestRetryWithoutRejectedStreamOptions(t *testing.T) {
 	for _, status := range []int{400, 422} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			var calls atomic.Int64
 			r := newFixture(t, tokenPolicy, hosts{"up": http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 				calls.Add(1)

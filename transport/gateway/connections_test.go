@@ -16,9 +16,9 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/certs"
 	"github.com/noriahq/noria/transport/gateway"
 	"github.com/noriahq/noria/transport/internal/capability"
@@ -36,7 +36,7 @@ func TestUpstreamIdle(t *testing.T) {
 		{"upstream_idle: 1900ms", 1800 * time.Millisecond, 1},
 		{"upstream_idle: 1900ms", 2 * time.Second, 3},
 	} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			r := newFixture(t, fmt.Sprintf("routes: {all: {upstreams: 'http://up', %s}}\n", c.field), hosts{"up": http.HandlerFunc(hello)})
 			for range 3 {
 				if res, _ := r.do("POST", "/", "x"); res.StatusCode != http.StatusOK {

@@ -9,10 +9,10 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket/testtier"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 // issue makes an account respond with encrypted reasoning, and reject that of others.
@@ -163,7 +163,7 @@ func TestLookupsFindAllAccounts(t *testing.T) {
 		}
 		return mux
 	}
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t, `
 limits: {l: {limit: 100/s}}
 schedulers: {s: {limits: l}}

@@ -5,10 +5,10 @@ import (
 	"net/http/httptest"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket/testtier"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 const twoPerHourPolicy = `
@@ -29,7 +29,7 @@ func corsUpstream(w http.ResponseWriter, r *http.Request) {
 // Only origins that the upstream allows can read rejections. Preflights are free.
 func TestRejectionCORSHeaders(t *testing.T) {
 	testtier.Slow(t)
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t, twoPerHourPolicy, hosts{"up": http.HandlerFunc(corsUpstream)})
 		preflight := func() {
 			t.Helper()
@@ -78,7 +78,7 @@ func TestRejectionCORSHeaders(t *testing.T) {
 
 // Middleware responses get CORS headers, and upstream responses get no duplicates.
 func TestReadable(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t, twoPerHourPolicy, hosts{
 			"up": http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.Header().Set("Access-Control-Allow-Origin", "*") }),
 		})
@@ -115,7 +115,7 @@ routes:
   open: {path: /open, cors: "*", upstreams: ["http://up"], limits: [client]}
   rest: {path: /, upstreams: ["http://none"]}
 `
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t, text, hosts{"up": http.HandlerFunc(hello)})
 		for i := range 4 {
 			res, _ := r.do("OPTIONS", "/api", "", "Origin", "https://app.example", "Access-Control-Request-Method",

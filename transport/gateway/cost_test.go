@@ -3,14 +3,13 @@ package gateway_test
 import (
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
-
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 // Every model in a request is checked, and charged its share of the usage at its own weights.
 func TestSeveralModels(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		s := newScriptedCluster(t, "models: {large: [large-20*]}", `no: {when: 'model == "secret"', limit: deny}
   model: {key: [identity.id, model], unit: llm_tokens, limit: quota 1000000 per day}`,
 			"limits: [tokens, model, no], llm: {weights: {large: {input: 10, output: 50}, gift: {input: 0, output: 0}}}")
@@ -38,7 +37,7 @@ func TestSeveralModels(t *testing.T) {
 }
 
 func TestPerLimitWeights(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		s := newScriptedCluster(t,
 			"", `in: {key: identity.id, unit: llm_tokens, limit: quota 1000000 per day, weights: {default: {output: 0, cached: 0, cache_write: 2}}}
   out: {key: identity.id, unit: llm_tokens, limit: quota 1000000 per day, weights: {default: {input: 0, searches: 1000}}}`,
@@ -59,7 +58,7 @@ func TestPerLimitWeights(t *testing.T) {
 // Disconnecting at the end of the output costs the reported usage; earlier, the forwarded text. The
 // slot is released immediately.
 func TestClientDisconnectsFromStream(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		s := newScriptedCluster(t, "", "one: {unit: concurrency, limit: 1}", "limits: [tokens, one]")
 		const path = "/v1/chat/completions"
 		body, text := chat(9000, `,"stream":true`), sse(`{"choices":[{"delta":{"content":"abcdefgh"}}]}`)
@@ -81,7 +80,7 @@ func TestClientDisconnectsFromStream(t *testing.T) {
 }
 
 func TestWeightsFallBackToResponseModel(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		s := newScriptedCluster(t, "", "", "limits: [tokens], llm: {weights: {large: {input: 10, output: 10}}}")
 		for range 2 {
 			s.send("POST /v1/conversations/c1",
@@ -92,7 +91,7 @@ func TestWeightsFallBackToResponseModel(t *testing.T) {
 }
 
 func TestErrorCostsOnlyReportedUsage(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		s := newScriptedCluster(t, "", "", "limits: [tokens]")
 		s.send("POST /v1/chat/completions", chat(9, ""), failure, `{"error":{"details":{"prompt_tokens":200000}}}`)
 		s.send("POST /v1/chat/completions", chat(9, ""), failure, `the upstream is down`)

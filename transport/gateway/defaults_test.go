@@ -5,8 +5,8 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+	"testing/synctest"
 
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/gateway"
 )
 
@@ -23,7 +23,7 @@ func charged(res *http.Response) string {
 
 // The exact route serves another spelling or an override. It adds the guards of a route only if that has the same upstream.
 func TestDefaultGuardsNeedSameUpstream(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t, `
 limits: {near: {limit: 99/s}, far: {limit: 99/s}, remove: {limit: 99/s}}
 routes:
@@ -69,7 +69,7 @@ routes:
 
 // No reading of an anonymous request reaches a closed route, and its preflights lose their query.
 func TestClosedRouteInOpenSite(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var arrived string
 		r := newFixture(t, openSitePolicy, hosts{"up": http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { arrived = r.RequestURI })})
 		for target, want := range map[string]string{
@@ -93,7 +93,7 @@ func TestClosedRouteInOpenSite(t *testing.T) {
 
 // An application's own credentials reach it on an open route, but read no usage.
 func TestForeignCredentialsReachUpstream(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t, openSitePolicy, hosts{"up": echoHeaders("Authorization", "X-Api-Key")}, func(c *gateway.Config) { addCallerService(t, c) })
 		for _, c := range []struct{ header, value, reason string }{
 			{"Authorization", "Bearer session", "unknown API key"},
@@ -114,7 +114,7 @@ func TestForeignCredentialsReachUpstream(t *testing.T) {
 // A request for a method that a route does not list is an ordinary one for its own route.
 func TestOrdinaryRequestKeepsItsRoute(t *testing.T) {
 	for loose, want := range map[string]string{"": "200 user", ", loose: true": "200 user remove"} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			r := newFixture(t, `
 trusted_proxies: [192.0.2.7]
 identities: {header: {id: X-User}, anonymous: deny}
@@ -141,7 +141,7 @@ func TestOnlyPlainLoginClears(t *testing.T) {
 		fmt.Sprintf(limit, "") + "routes: {site: {upstreams: 'http://up'}, login: {path: /login, upstreams: 'http://up', limits: [login]}}",
 		fmt.Sprintf(limit, `, when: 'path == "/login"'`) + "routes: {site: {upstreams: 'http://up', limits: [login]}}",
 	} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			r := newFixture(t, text, hosts{"up": http.HandlerFunc(echoLogin)})
 			for account, c := range []struct {
 				target, body, override string
@@ -173,7 +173,7 @@ func TestOnlyPlainLoginClears(t *testing.T) {
 func TestCredentialRestrictsCalls(t *testing.T) {
 	const credential = ", headers: {Authorization: Bearer provider}"
 	for fields, want := range map[string]int{"": 200, credential: 403, credential + ", llm: {calls: all}": 200} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			r := newFixture(t, "routes: {llm: {kind: openai, upstreams: 'http://up'"+fields+"}}", hosts{"up": echoWithUsage()})
 			if res, body := r.do("DELETE", "/v1/files/file-1", ""); res.StatusCode != want {
 				t.Errorf("with %q, deleting a file gets %d %s, want %d", fields, res.StatusCode, body, want)

@@ -4,14 +4,14 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 // A denied tier is rejected by all kinds of limits, without Retry-After or a charge.
 func TestBannedTier(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t, `
 identities:
   header: {id: X-User, tier: X-Tier}
@@ -46,7 +46,7 @@ routes:
 }
 
 func TestDenyAllOnNodes(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, "a", "b")
 		for _, key := range []string{"1", "2", "3", "4", "5", "6", "7", "8"} {
 			no := bucket.Request{Key: key, Limit: bucket.Limit{Window: bucket.DenyAll}, Cost: 1}

@@ -6,10 +6,10 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket/testtier"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 // A strict call reserves its worst-case cost. Gateway.Cut aborts running calls at shutdown.
@@ -62,7 +62,7 @@ func TestStrictCallFinishesWithoutItsClient(t *testing.T) {
 		"a stop":              {upstream: slowly(200, chatUsage(5, 10)), isCut: true, want: "0.0005"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				s := newStrictCluster(t, c.upstream, "unit: usd, limit: quota 10 per day", c.more)
 				s.gateways[0].hangUp()
 				if c.isCut {
@@ -77,7 +77,7 @@ func TestStrictCallFinishesWithoutItsClient(t *testing.T) {
 }
 
 func TestStrictReportsTruncation(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		b := newBudgetCluster(t, testPrices, "100")
 		for _, c := range []struct {
 			more, header string

@@ -8,11 +8,11 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket/money"
 	"github.com/noriahq/noria/bucket/testtier"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 // llm.reserve selects what a call reserves: its worst-case cost (strict), its likely cost
@@ -59,7 +59,7 @@ func TestEstimateBoundsConcurrentCalls(t *testing.T) {
 		"maximum above budget":    {0, 20, 50, 13, chatWith("pro", ""), "0.11895"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				b := newTwentyDollarBudget(t, &fakeProvider{latency: time.Second, respond: func(body string) (int, string) {
 					if strings.Contains(body, "earlier") {
 						return http.StatusOK, chatUsage(c.spent*200_000, 0)
@@ -88,7 +88,7 @@ func TestEstimateBoundsConcurrentCalls(t *testing.T) {
 }
 
 func TestEstimateFollowsCallsAtOtherGateways(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		b := newTwentyDollarBudget(t, fixedProvider(0, chatUsage(5, 50_000)), "llm: {reserve: estimate}")
 		for i, c := range []struct {
 			more     string
@@ -108,7 +108,7 @@ func TestEstimateAddsNoMaximum(t *testing.T) {
 		fields         string
 		first, learned float64 // dollars reserved before and after a response of 50,000 tokens
 	}{{"", 0.1024, 1.6384}, {", default_max_tokens: 20000", 2, 2}} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			p := fixedProvider(time.Second, chatUsage(5, 50_000))
 			b := budgetCluster{newReservingCluster(t, p, "m: {input: 0, output: 100}", "unit: usd, limit: quota 100", "llm: {reserve: estimate"+c.fields+"}"), "quota 100"}
 			for _, expected := range []float64{c.first, c.learned} {
@@ -126,7 +126,7 @@ func TestEstimateAddsNoMaximum(t *testing.T) {
 
 // A budget does not make the token limits on its route reserve the model's maximum.
 func TestEstimateKeepsTokenReservations(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t, pricesSection(t, frontierPrices)+`
 limits:
   budget: {unit: usd, limit: quota 20}
@@ -157,7 +157,7 @@ func TestDocumentsAreSerializedOnlyIfBoundDoesNotFit(t *testing.T) {
 		{"strict", `{"type":"image","source":{"data":"iVBORw0#"}}`, 8},
 		{"estimate", `{"type":"file","file":{"file_id":"f#"}}`, 8},
 	} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			p := fixedProvider(time.Second, chatUsage(2000, 10))
 			b := newTwentyDollarBudget(t, p, "llm: {reserve: "+c.reserve+"}")
 			got := b.sendConcurrently(8, postChat, `{"model":"big","max_tokens":10,"messages":[{"content":[`+c.part+`]}]}`)
@@ -171,7 +171,7 @@ func TestDocumentsAreSerializedOnlyIfBoundDoesNotFit(t *testing.T) {
 
 func TestUnknownPathFitsInBurst(t *testing.T) {
 	for _, reserve := range []string{"estimate", "strict"} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			s := newReservingCluster(t, fixedProvider(0, chatUsage(3000, 0)), testPrices,
 				"unit: llm_tokens, limit: quota 10000 per day", "llm: {reserve: "+reserve+"}")
 			for i, expected := range []int{200, 200, 429} {
@@ -237,7 +237,7 @@ func TestAbandonedStreams(t *testing.T) {
 		"estimate, first call":    {"llm: {reserve: estimate}", "bob", writing, 1, 0.07475},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				p := &reasoningUpstream{}
 				b := newTwentyDollarBudget(t, p, c.fields)
 				if c.earlier != "" {

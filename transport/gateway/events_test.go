@@ -9,9 +9,9 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/gateway"
 )
 
@@ -35,7 +35,7 @@ func eventUpstream(sizes ...int) (h http.Handler, text string) {
 // Events arrive immediately and unchanged, and the connection is reusable.
 func TestEventsOfAllSizes(t *testing.T) {
 	up, want := eventUpstream(64, 255, 256, 4<<10, 4<<10+1, 64, 100<<10, 64)
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t, strings.Replace(tokenPolicy, "1000/h", "1000000/h", 1), hosts{"up": up})
 		c, err := r.dial(t.Context(), "", "")
 		if err != nil {
@@ -76,7 +76,7 @@ func (w upperWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }
 
 func TestEventsPassThroughWrappedWriter(t *testing.T) {
 	up, want := eventUpstream(64, 64, 64)
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t, strings.Replace(tokenPolicy, "1000/h", "1000000/h", 1), hosts{"up": up})
 		server := gateway.NewServer(r.gateway, slog.New(slog.DiscardHandler))
 		inner := server.Handler
@@ -93,7 +93,7 @@ func TestEventsPassThroughWrappedWriter(t *testing.T) {
 func TestEventsOverAllProtocols(t *testing.T) {
 	up, want := eventUpstream(64, 100<<10, 64, 64)
 	pair := newCertificate(t)
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t, strings.Replace(tokenPolicy, "1000/h", "1000000/h", 1), hosts{"up": up})
 		for way, client := range r.clients(pair) {
 			req := r.request("POST", "/v1/chat/completions", chat(10, `,"stream":true`), "X-User", "ann")
@@ -115,7 +115,7 @@ func TestEventsOverAllProtocols(t *testing.T) {
 // HTTP/1.0 streams are not chunked. Disconnects are logged.
 func TestEventsOverHTTP10(t *testing.T) {
 	up, want := eventUpstream(64, 64, 64, 64)
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		access := &syncBuffer{}
 		r := newFixture(t, strings.Replace(tokenPolicy, "1000/h", "1000000/h", 1), hosts{"up": up}, withAccessLog(access))
 		body := chat(10, `,"stream":true`)

@@ -7,10 +7,10 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket/testtier"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 const twoUpstreamPolicy = `
@@ -46,7 +46,7 @@ func TestUpstreamFallback(t *testing.T) {
 		{"POST", "/v1/files", "file", nil, "500 502 404 501 504"},
 	} {
 		for _, status := range []int{429, 500, 502, 503, 529, 404, 501, 504} {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				var calls atomic.Int64
 				r := newFixture(t, twoUpstreamPolicy, hosts{
 					"bad": http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -86,7 +86,7 @@ func TestLastUpstreamRejectionIsForwarded(t *testing.T) {
 		_, _ = io.WriteString(w, "slow down")
 	})
 	for _, other := range []http.Handler{reject, nil} { // nobody listens at nil
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			r := newFixture(t, twoUpstreamPolicy, hosts{"bad": reject, "good": other})
 			for range 6 {
 				res, body := r.do("GET", "/", "")
@@ -99,7 +99,7 @@ func TestLastUpstreamRejectionIsForwarded(t *testing.T) {
 }
 
 func TestFallbackIsChargedOnce(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t, twoUpstreamPolicy, hosts{
 			"bad": http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 				w.WriteHeader(http.StatusServiceUnavailable)
@@ -137,7 +137,7 @@ func TestUpstreamIsAvoidedDuringRetryAfter(t *testing.T) {
 		{"/", 429, "20", 5}, // the 429 may apply to one caller only
 		{"/", 503, "20", 1},
 	} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			var calls atomic.Int64
 			r := newFixture(t, twoUpstreamPolicy,
 				hosts{"good": http.HandlerFunc(hello), "bad": http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
@@ -169,7 +169,7 @@ func TestUpstreamIsAvoidedDuringRetryAfter(t *testing.T) {
 }
 
 func TestModelCallIsRetriedAfterDisconnect(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t, twoUpstreamPolicy,
 			hosts{"good": http.HandlerFunc(hello), "bad": http.HandlerFunc(func(http.ResponseWriter, *http.Request) {
 				panic(http.ErrAbortHandler)

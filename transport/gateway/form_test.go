@@ -12,7 +12,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/middleware"
 	"github.com/noriahq/noria/transport/middleware/rules"
 )
@@ -88,7 +87,7 @@ func TestFormMethodAddsGuards(t *testing.T) {
 		return fmt.Sprintf("--b\r\nContent-Disposition: form-data; name=%q\r\n\r\n%s\r\n", name, value)
 	}
 	large := strings.Repeat("x", 70<<10)
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t, formPolicy, hosts{"up": http.HandlerFunc(echoWholeBody)})
 		limits, err := rules.OpenBytes(t.Context(), r.node, "noria.yaml", []byte(formPolicy))
 		if err != nil {
@@ -125,7 +124,7 @@ func TestFormMethodAddsGuards(t *testing.T) {
 
 // A form meets the denials and the max_body of the route that it names, and no other form does.
 func TestFormMethodRejections(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t, formPolicy, hosts{"up": http.HandlerFunc(echoWholeBody)})
 		for _, s := range r.formSenders() {
 			for _, c := range []struct {
@@ -155,7 +154,7 @@ func TestFormMethodRejections(t *testing.T) {
 
 // A form that stalls or breaks during the search gets the same response as without a search.
 func TestBrokenFormIsClientError(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t, formPolicy, hosts{"up": http.HandlerFunc(echoWholeBody)})
 		for _, path := range []string{"/page", "/items"} {
 			res, text := r.raw("POST " + path + " HTTP/1.1\r\nTransfer-Encoding: chunked\r\nHost: gateway\r\n\r\ne\r\n_method=DELETE\r\nno length\r\n")
@@ -184,7 +183,7 @@ func TestBrokenFormIsClientError(t *testing.T) {
 
 // The gateway waits for a body only if that could add a guard.
 func TestFormIsReadOnlyIfMethodMatters(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t, `
 limits: {closed: {limit: deny}}
 routes:
@@ -228,7 +227,7 @@ routes: {r: {scheduler: s, limits: [remove], headers: {X-For: up}, upstreams: 'h
 	const searches, ignores = `method == "DELETE"`, `path == "/other"`
 	for _, c := range [][2]string{{searches, searches}, {ignores, searches}, {searches, ignores}} {
 		for _, size := range []int{10, 1<<20 + 1} { // only the first is buffered while it waits
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				up, form := &recordingServer{t: t, name: "up"}, "_method=DELETE&a="+strings.Repeat("x", size)
 				r := newFixture(t, policyFor(c[0]), hosts{"up": up})
 				var all sync.WaitGroup

@@ -5,10 +5,9 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"github.com/google/go-cmp/cmp"
-
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 func TestForwardedHeadersRequireTrustedProxy(t *testing.T) {
@@ -57,7 +56,7 @@ func TestForwardedHeadersRequireTrustedProxy(t *testing.T) {
 		},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				var got http.Header
 				r := newFixture(t, fmt.Sprintf("trusted_proxies: [%s]\nroutes: {all: {upstreams: 'http://up'}}\n", c.proxies),
 					hosts{"up": http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { got = r.Header })})
@@ -76,7 +75,7 @@ func TestForwardedHeadersRequireTrustedProxy(t *testing.T) {
 
 // An HTTP/2 upgrade, as curl --http2 attempts, cannot bypass the gateway.
 func TestUpgradeToHTTP2(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		for _, scheme := range []string{"http", "h2c"} {
 			r := newFixture(t, "routes: {all: {upstreams: '"+scheme+"://up'}}\n",
 				hosts{"up": http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

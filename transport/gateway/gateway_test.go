@@ -14,9 +14,9 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/gateway"
 	"github.com/noriahq/noria/transport/gateway/identity"
 )
@@ -36,7 +36,7 @@ routes:
 func hello(w http.ResponseWriter, _ *http.Request) { _, _ = io.WriteString(w, "hello") }
 
 func TestAdmitted(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var got *http.Request
 		r := newFixture(t, threeLimitPolicy, hosts{"up": http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			got = r
@@ -67,7 +67,7 @@ func TestAdmitted(t *testing.T) {
 }
 
 func TestDenialChargesNoOtherLimit(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t, threeLimitPolicy, hosts{"up": http.HandlerFunc(hello)})
 		for range 20 {
 			r.do("GET", "/", "", "X-User", "ann", "X-Tier", "free")
@@ -110,7 +110,7 @@ func TestDenialChargesNoOtherLimit(t *testing.T) {
 }
 
 func TestNoRoute(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t, `
 routes:
   one: {path: /one, methods: [GET], upstreams: ["http://up"]}
@@ -127,7 +127,7 @@ routes:
 }
 
 func TestShadowLimitOnlyMarks(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t, `
 limits:
   new: {key: [client.ip], limit: 2/h, shadow: true}
@@ -148,7 +148,7 @@ routes:
 }
 
 func TestEventsAreNotBuffered(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		next := make(chan struct{})
 		r := newFixture(t, threeLimitPolicy, hosts{"up": http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 			w.Header().Set("Content-Type", "text/event-stream")
@@ -182,7 +182,7 @@ func TestEventsAreNotBuffered(t *testing.T) {
 }
 
 func TestCancellationReachesUpstream(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		gone := make(chan struct{})
 		r := newFixture(t, threeLimitPolicy, hosts{"up": http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
 			<-r.Context().Done()
@@ -206,7 +206,7 @@ routes:
 `
 
 func TestResponseBytesAreCounted(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t, byteLimitPolicy, hosts{"up": http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 			_, _ = io.WriteString(w, strings.Repeat("a", 400))
 		})})
@@ -221,7 +221,7 @@ func TestResponseBytesAreCounted(t *testing.T) {
 
 // A new policy applies from the next request on. If it raises a limit, spent tokens stay spent.
 func TestUse(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		text := `
 limits:
   ip: {key: [client.ip], limit: 5/h}
@@ -256,7 +256,7 @@ routes:
 }
 
 func TestCallerCredentialsAreStripped(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		keys := filepath.Join(t.TempDir(), "keys.yaml")
 		if err := os.WriteFile(keys, []byte("keys:\n  - {sha256: "+identity.HashKey("sk-ann")+", id: ann}\n"), 0o600); err != nil {
 			t.Fatal(err)
@@ -282,7 +282,7 @@ routes:
 }
 
 func TestTrustedProxyHeadersAreForwarded(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		seen := make(chan http.Header, 1)
 		r := newFixture(t, threeLimitPolicy,
 			hosts{"up": http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { seen <- r.Header })})
@@ -299,7 +299,7 @@ func TestHolderLost(t *testing.T) {
 		rule   string
 		status int
 	}{{"deny", http.StatusServiceUnavailable}, {"share", http.StatusTooManyRequests}} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			cl := startCluster(t, "a", "b", "c")
 			r := newFixtureAt(t, cl.Node("a"), fmt.Sprintf(`
 limits:
@@ -329,7 +329,7 @@ routes:
 }
 
 func TestOnlyStalledResponsesTimeOut(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var stop atomic.Bool
 		r := newFixture(t, `
 routes:
@@ -366,7 +366,7 @@ routes:
 
 // TRACE would reveal the upstream key, and CONNECT would bypass the policy.
 func TestTraceAndConnectAreRejected(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t, "routes: {all: {upstreams: 'http://up', headers: {Authorization: Bearer own}}}\n",
 			hosts{"up": http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
 				t.Errorf("the upstream gets %s", r.Method)

@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"google.golang.org/grpc"
@@ -15,8 +16,6 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/wrapperspb"
-
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 func (r *fixture) grpc() *grpc.ClientConn {
@@ -68,7 +67,7 @@ func TestBoundsOfGRPCStreams(t *testing.T) {
 		"silent upstream":   {"", "Watch", []int{1}, 0, codes.DeadlineExceeded, "route's timeout (1m0s)"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				s := newSite(t)
 				s.serveGRPC()
 				r := newFixture(t, "routes: {rpc: {upstreams: h2c://rpc, "+c.route+"}}", nil, s.connect)
@@ -103,7 +102,7 @@ func TestOtherBodiesKeepTheirBounds(t *testing.T) {
 		"HTTP/1 upstream": {"http", "application/grpc", 0, "8"},
 		"gRPC-Web":        {"h2c", "application/grpc-web", 0, "8"},
 	} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			r := newFixture(t, "routes: {rpc: {upstreams: "+c.upstream+"://up}}",
 				hosts{"up": http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { _, _ = io.Copy(io.Discard, r.Body) })})
 			req := r.request("POST", "/s/Upload", "", "Content-Type", c.contentType)
@@ -121,7 +120,7 @@ func TestOtherBodiesKeepTheirBounds(t *testing.T) {
 
 // Only a POST is a gRPC call, so max_body bounds any other body as a whole.
 func TestGRPCContentTypeLiftsNoBoundOfOtherMethods(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t, "routes: {rpc: {upstreams: h2c://up}}",
 			hosts{"up": http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { _, _ = io.Copy(io.Discard, r.Body) })})
 		req := r.request("PUT", "/file", "", "Content-Type", "application/grpc")
@@ -138,7 +137,7 @@ func TestGRPCContentTypeLiftsNoBoundOfOtherMethods(t *testing.T) {
 
 // A cache would store a truncated page that ends cleanly, with a status in its trailers.
 func TestStalledGETWithGRPCContentTypeIsAborted(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		s := newSite(t)
 		s.net.SetLatency(0) // as in serveGRPC
 		server := &http.Server{Protocols: new(http.Protocols), Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -163,7 +162,7 @@ func TestStalledGETWithGRPCContentTypeIsAborted(t *testing.T) {
 }
 
 func TestStalledGRPCMessageTimesOut(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		s := newSite(t)
 		s.serveGRPC()
 		r := newFixture(t, "routes: {rpc: {upstreams: h2c://rpc}}", nil, s.connect)

@@ -7,10 +7,10 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket/testtier"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 // A quota is one of a provider's documented limits.
@@ -140,7 +140,7 @@ func TestGuidePoliciesFitProviderLimits(t *testing.T) {
 		}},
 	} {
 		t.Run(tt.heading, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				providers := make([]countingProvider, len(tt.accounts))
 				for i, a := range tt.accounts {
 					providers[i].quotas, providers[i].usage = a.quotas, tt.usage

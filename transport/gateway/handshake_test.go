@@ -11,7 +11,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/gateway"
 )
 
@@ -96,7 +95,7 @@ func (h bodyHolder) RoundTrip(r *http.Request) (*http.Response, error) {
 // The transport reads a body once more after it has sent all of it. That read must not clear the
 // deadline with which Hijack interrupts the server's background read.
 func TestUpgradeSurvivesLateBodyRead(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		lastRead, backgroundRead := make(chan struct{}), make(chan struct{})
 		up := upgradeUpstream(t, func(c io.ReadWriter) { _, _ = io.Copy(c, c) })
 		r := newFixture(t, upgradePolicy, hosts{"up": up}, func(c *gateway.Config) {
@@ -121,7 +120,7 @@ func TestUpgradeSurvivesLateBodyRead(t *testing.T) {
 
 // With two upstreams, the body is sent from the retry buffer.
 func TestUpgradeWithBufferedBody(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		up := upgradeUpstream(t, func(c io.ReadWriter) { _, _ = io.Copy(c, c) })
 		r := newFixture(t, `routes: {all: {upstreams: ["http://a", "http://b"], limits: []}}`, hosts{"a": up, "b": up})
 		c, err := r.dial(t.Context(), "", "")
@@ -171,7 +170,7 @@ func TestEarlyUpgradeWaitsForBody(t *testing.T) {
 		{"stalled upstream", withLength, "payload", nil, 504},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				if test.upstream == nil {
 					test.upstream = func(net.Conn, io.Reader) { <-t.Context().Done() }
 				}
@@ -193,7 +192,7 @@ func TestEarlyUpgradeWaitsForBody(t *testing.T) {
 
 // A client that disconnects during the 101 gets no second response.
 func TestNoResponseOnHijackedConnection(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t, upgradePolicy, hosts{"up": upgradeUpstream(t, func(c io.ReadWriter) { _, _ = io.Copy(c, c) })})
 		c, err := r.dial(t.Context(), "", "")
 		if err != nil {

@@ -3,14 +3,13 @@ package gateway_test
 import (
 	"net/http"
 	"testing"
-
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
+	"testing/synctest"
 )
 
 func TestNegativeUpstreamLimitsAreUnknown(t *testing.T) {
 	names := []string{"Limit", "Remaining", "Limit-Tokens", "Remaining-Tokens"}
 	for status, want := range map[int]string{http.StatusOK: "10000", http.StatusTooManyRequests: ""} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			s := newReservingCluster(t, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 				for _, name := range names {
 					w.Header().Set("X-Ratelimit-"+name, "-1")

@@ -9,11 +9,10 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
-
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 // A check has the credential and headers that a real request to the same upstream has.
@@ -31,7 +30,7 @@ func TestHealthCheckLooksLikeRealRequest(t *testing.T) {
 		{"health: {path: /up, host: shop.example}, upstream_host: keep", "shop.example", "shop.example"},
 		{"health: {path: /up, host: shop.example}, upstream_host: inner.example", "shop.example", "shop.example"},
 	} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			var mu sync.Mutex
 			got := map[string]string{}
 			record := func(name string) http.HandlerFunc {
@@ -72,7 +71,7 @@ func TestFailedHealthCheckIsLogged(t *testing.T) {
 		"no response within health.timeout": http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() }),
 		"":                                  http.HandlerFunc(echoPath),
 	} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			r := newFixture(t, `routes: {r: {upstreams: ["http://up/v3/secret"], health: {path: "/up?key=secret", interval: 1s}}}`,
 				hosts{"up": up})
 			time.Sleep(10 * time.Second)
@@ -87,7 +86,7 @@ func TestFailedHealthCheckIsLogged(t *testing.T) {
 }
 
 func TestChangingHealthCheckFailureIsLoggedOnceAMinute(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var checks atomic.Int64
 		r := newFixture(t, `routes: {r: {upstreams: ["http://up"], health: {path: /up, interval: 5s}}}`,
 			hosts{"up": http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"google.golang.org/grpc"
@@ -19,7 +20,6 @@ import (
 	"google.golang.org/protobuf/proto"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/gateway/identity"
 )
 
@@ -76,7 +76,7 @@ func wantUnauthenticated(t *testing.T, ended chan error) {
 func TestGRPCStreamEndsWithItsKey(t *testing.T) {
 	for _, method := range []string{"Chat", "Upload"} {
 		t.Run(method, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				s := newSite(t)
 				s.serveGRPC()
 				r, removeKey := newKeyedFixture(t, s, "h2c://rpc")
@@ -108,7 +108,7 @@ func TestGRPCStreamEndsBetweenMessages(t *testing.T) {
 	payload, _ := proto.Marshal(wrapperspb.Bytes(bytes.Repeat([]byte{'x'}, 100)))
 	message := append(binary.BigEndian.AppendUint32([]byte{0}, uint32(len(payload))), payload...)
 	for _, pause := range []time.Duration{7 * time.Millisecond, 300 * time.Millisecond} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			s := newSite(t)
 			s.net.SetLatency(0) // as in serveGRPC
 			var isCanceled atomic.Bool
@@ -140,7 +140,7 @@ func TestGRPCStreamEndsBetweenMessages(t *testing.T) {
 
 // A gRPC Content-Type neither breaks an upgrade nor hides it from the watch.
 func TestUpgradeWithGRPCContentTypeEndsWithItsKey(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		s := newSite(t)
 		s.serve("up", upgradeUpstream(t, func(c io.ReadWriter) { _, _ = io.Copy(io.Discard, c) }))
 		r, removeKey := newKeyedFixture(t, s, "http://up")

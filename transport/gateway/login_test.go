@@ -9,9 +9,9 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"github.com/noriahq/noria/bucket/testtier"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/middleware"
 	"github.com/noriahq/noria/transport/middleware/rules"
 )
@@ -61,7 +61,7 @@ func TestBodyKeyOnLooseRoute(t *testing.T) {
 		{"POST /upload", large, 200, ""},
 	}
 	for _, adapter := range []string{"gateway", "middleware"} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			n := startCluster(t, "a").Node("a")
 			client := newFixtureAt(t, n, bodyPolicy, hosts{"up": http.HandlerFunc(echoLogin)}).client
 			if adapter == "middleware" {
@@ -109,7 +109,7 @@ func TestLoginGuideAddressLimit(t *testing.T) {
 		{"form", policies[1][1], "username=u%d", 303, 200},
 		{"OAuth2", oauth, "grant_type=refresh_token&refresh_token=%d", 200, 400},
 	} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			app := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 				if r.PostFormValue("password") == "guess" {
 					w.WriteHeader(c.failure)

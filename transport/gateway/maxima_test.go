@@ -8,11 +8,11 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 
 	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/transport/gateway"
 )
@@ -119,7 +119,7 @@ func documentedMaxima() []maximum {
 func TestPolicyServesAtDocumentedMaxima(t *testing.T) {
 	testtier.Slow(t)
 	for _, m := range documentedMaxima() {
-		t.Run(m.name, func(t *testing.T) { bubble.Test(t, m.serve) })
+		t.Run(m.name, func(t *testing.T) { synctest.Test(t, m.serve) })
 	}
 }
 

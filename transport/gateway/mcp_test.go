@@ -7,10 +7,10 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket/testtier"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 const mcpPolicy = `
@@ -45,7 +45,7 @@ func (r *fixture) post(user, body string) (*http.Response, string) {
 // The JSON-RPC error carries the call's ID, the reason and the wait.
 func TestRejectedToolCall(t *testing.T) {
 	for _, id := range []string{`7`, `"seven"`, `-1`, `"<\u00e9>"`} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			r := newFixture(t, mcpPolicy, hosts{"up": http.HandlerFunc(echoAsEvent)})
 			for range 2 {
 				body := toolCall(id, `"search"`)
@@ -96,7 +96,7 @@ func TestRejectedToolCall(t *testing.T) {
 }
 
 func TestSessionSurvivesExhaustedLimit(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t, mcpPolicy, hosts{"up": http.HandlerFunc(echoAsEvent)})
 		for i := range 4 {
 			if _, body := r.post("ann", toolCall("1", fmt.Sprintf(`"tool%d"`, i))); !strings.HasPrefix(body, "data: ") {
@@ -138,7 +138,7 @@ func TestSessionSurvivesExhaustedLimit(t *testing.T) {
 }
 
 func TestBatchIsChargedAtomically(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t, mcpPolicy, hosts{"up": http.HandlerFunc(echoAsEvent)})
 		batch := func(messages ...string) string { return "[" + strings.Join(messages, ", ") + "]" }
 		const ping = `{"jsonrpc":"2.0","id":"p","method":"ping"}`
@@ -162,7 +162,7 @@ func TestBatchIsChargedAtomically(t *testing.T) {
 }
 
 func TestInvalidMessagesAreRejected(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t, mcpPolicy, hosts{"up": http.HandlerFunc(echoAsEvent)})
 		for body, want := range map[string]string{
 			`{"id":`: "-32700", "": "-32700", `[]`: "-32600", `{}`: "-32600", toolCall("1", `["search"]`): "-32602",
@@ -179,7 +179,7 @@ func TestInvalidMessagesAreRejected(t *testing.T) {
 
 func TestServerStreamMayIdle(t *testing.T) {
 	testtier.Slow(t)
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t, mcpPolicy, hosts{"up": http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 			w.Header().Set("Content-Type", "text/event-stream")
 			_ = http.NewResponseController(w).Flush()
@@ -196,7 +196,7 @@ func TestBatchTakesSlotPerCall(t *testing.T) {
 	const policy = `
 limits: {slots: {unit: concurrency, limit: 3}}
 routes: {mcp: {path: /mcp, kind: mcp, upstreams: ["http://up"], limits: [slots]}}`
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t, policy, hosts{"up": delayed(http.HandlerFunc(echoAsEvent))})
 		two := "[" + toolCall("1", `"a"`) + "," + toolCall("2", `"b"`) + "]"
 		ended := make(chan struct{})
@@ -219,7 +219,7 @@ routes: {mcp: {path: /mcp, kind: mcp, upstreams: ["http://up"], limits: [slots]}
 // The log names the tool and rejecting limit despite status 200. Anonymous callers get a 401, which
 // triggers login.
 func TestLoggedTools(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		log := &syncBuffer{}
 		text := strings.Replace(mcpPolicy, "limits:\n", "limits:\n  known: {tiers: {anonymous: deny, default: 9/m}}\n", 1) +
 			"  known: {path: /known, kind: mcp, anonymous: allow, upstreams: [\"http://up\"], limits: [known]}\n"
@@ -241,7 +241,7 @@ func TestLoggedTools(t *testing.T) {
 }
 
 func TestEndpointWithPathParameterIsRecognized(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t, `
 limits: {calls: {limit: 1/h}}
 routes: {tools: {kind: mcp, path: "/teams/{team}", upstreams: http://up, limits: calls}}

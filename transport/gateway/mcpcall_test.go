@@ -11,10 +11,10 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket/testtier"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 // An MCP server may respond to a tool call by asking for input, and the client then repeats the
@@ -44,7 +44,7 @@ func (r *fixture) postStateless(user, method, params string) string {
 func TestCancelledCall(t *testing.T) {
 	for _, begins := range []bool{true, false} {
 		for at := range 2 {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				a, b := twoGateways(t, "unit: concurrency, limit: 2", func(string) http.HandlerFunc {
 					return func(w http.ResponseWriter, r *http.Request) {
 						if body, _ := io.ReadAll(r.Body); strings.Contains(string(body), `"id":1,`) {
@@ -116,7 +116,7 @@ func inputResponse(question, response string) string {
 // Replayed, forged or foreign state is charged.
 func TestRoundsCountOnce(t *testing.T) {
 	testtier.Slow(t)
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		a, b := twoGateways(t, "limit: quota 3", elicitingServer)
 		var questions []string
 		for range 3 {
@@ -145,7 +145,7 @@ func TestRoundsCountOnce(t *testing.T) {
 
 // A call has 15 free rounds, and of several requests with one state only one is free.
 func TestFreeRoundsAreBounded(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		a, b := twoGateways(t, "limit: quota 1", elicitingServer)
 		rounds := 0
 		for q := a.postStateless("ann", "tools/call", `"name":"book"`); strings.Contains(q, "input_required") && rounds < 20; rounds++ {
@@ -170,7 +170,7 @@ func TestFreeRoundsAreBounded(t *testing.T) {
 
 func TestTaskRequestsAreFreeAndSticky(t *testing.T) {
 	testtier.Slow(t)
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		a, b := twoGateways(t, "limit: quota 1", elicitingServer)
 		id := "one"
 		if strings.Contains(a.postStateless("ann", "tools/call", `"name":"long"`), "two") {
@@ -186,7 +186,7 @@ func TestTaskRequestsAreFreeAndSticky(t *testing.T) {
 }
 
 func TestSubscriptionOutlastsIdleTimeout(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t, mcpPolicy, hosts{"up": http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 			_ = http.NewResponseController(w).Flush()
 			time.Sleep(10 * time.Minute)
@@ -208,7 +208,7 @@ func TestOAuthDiscovery(t *testing.T) {
 	const own = `{"resource":"https://gateway/mcp","authorization_servers":["https://login.example"],"bearer_methods_supported":["header"]}` + "\n"
 	const about = `about: {path: /.well-known, upstreams: ["http://up"]}`
 	for _, c := range [][3]string{{"deny", "", own}, {"deny", about, own}, {"allow", about, "data: GET \n\n"}} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			r := newFixture(t, fmt.Sprintf(`
 identities: {anonymous: %s, jwt: {jwks_file: %q, algorithms: HS256, audience: [], issuer: "https://login.example"}}
 trusted_proxies: [192.0.2.0/24]

@@ -6,9 +6,8 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
-
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 // withNames adds the accounts' models to a route.
@@ -202,7 +201,7 @@ func TestModelListHasClientsNames(t *testing.T) {
 			"/v1/models/kept-1": `{"id": "kept-1"}`,
 		}[r.URL.Path])
 	})
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t, `routes: {r: {kind: openai, upstreams: [{url: "http://up", models: {a: own, b: deployment, "kept-*": "kept-*"}}]}}`,
 			hosts{"up": catalog})
 		for path, want := range map[string]string{

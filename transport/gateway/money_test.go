@@ -8,10 +8,10 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket/money"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 // testPrices are dollars per million tokens.
@@ -99,7 +99,7 @@ func chatUsage(in, out int) string {
 }
 
 func TestMoneyAndTokensAreBothCharged(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		b := newBudgetCluster(t, testPrices, "100")
 		b.send(postChat, chatWith("small", `,"max_tokens":1000`),
 			`{"usage":{"prompt_tokens":1000,"completion_tokens":500,"prompt_tokens_details":{"cached_tokens":400}}}`)
@@ -120,7 +120,7 @@ func TestMoneyAndTokensAreBothCharged(t *testing.T) {
 }
 
 func TestModelWithoutPriceIsRejected(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		b := newBudgetCluster(t, testPrices, "100")
 		for body, want := range map[string]string{
 			chatWith("new", ""):                       `requires a price for model \"new\"`,
@@ -146,7 +146,7 @@ func TestModelWithoutPriceIsRejected(t *testing.T) {
 }
 
 func TestModelsNamedOnlyInResponseAreCharged(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		b := newBudgetCluster(t, testPrices, "100")
 		advised := func(model string) string {
 			return `{"usage":{"input_tokens":1000,"output_tokens":0,"iterations":[{"type":"message","input_tokens":1000,"output_tokens":0},` +
@@ -162,7 +162,7 @@ func TestModelsNamedOnlyInResponseAreCharged(t *testing.T) {
 }
 
 func TestBackgroundWorkIsChargedInMoney(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		b := newBudgetCluster(t, testPrices, "100")
 		b.send("POST /v1/responses",
 			`{"model":"large","input":"go","background":true,"max_output_tokens":4000}`, `{"id":"resp_1","status":"queued"}`)

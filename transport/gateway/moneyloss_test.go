@@ -8,13 +8,13 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/money"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/gateway"
 	"github.com/noriahq/noria/transport/internal/capability"
 )
@@ -53,7 +53,7 @@ func (undecidedLimiter) CheckAll(_ context.Context, rs []bucket.Request) (bucket
 }
 
 func TestUndecidedBudgetIsNotSpent(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		b, n := newThresholdFixture(t), startCluster(t, "a").Node("a")
 		b.call(b.gatewayAt(n), 3000, 3000, 200)
 		b.wantWebhooks("60 %")
@@ -78,7 +78,7 @@ func (u lateLimiter) CheckAll(ctx context.Context, rs []bucket.Request) (bucket.
 }
 
 func TestUndecidedReservationIsCanceled(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		b, n := newThresholdFixture(t), startCluster(t, "a").Node("a")
 		b.wantUndecided(newFixtureAt(t, n, "{}", hosts{"billing.internal": b}, func(c *gateway.Config) {
 			c.Policy, c.Limiter, c.Node = b.policy, lateLimiter{n}, n
@@ -92,7 +92,7 @@ func TestUndecidedReservationIsCanceled(t *testing.T) {
 }
 
 func TestBudgetWithoutJournalIsNotSpent(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		path := t.TempDir()
 		dir := clustertest.OpenState(t, path, "a")
 		b := newThresholdFixture(t)
@@ -113,7 +113,7 @@ func TestBudgetWithoutJournalIsNotSpent(t *testing.T) {
 }
 
 func TestDisconnectDuringCheckIsRefunded(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		b, c := newThresholdFixture(t), startCluster(t, "a", "b", "c")
 		r, holder := b.gatewayAt(c.Node(nonHolder(c))), c.Holder(acmeBudget)
 		b.call(r, 1, 0, 200)

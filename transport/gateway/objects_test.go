@@ -4,17 +4,17 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 const background = `{"model":"expensive","input":"abcd","background":true,"max_output_tokens":5000}`
 
 // A background result is charged to the original request's model, although the fetch names none.
 func TestBackgroundResponse(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		s := newScriptedCluster(t, "", "model: {key: [identity.id, model], unit: llm_tokens, limit: quota 1000000 per day}",
 			"limits: [tokens, model], llm: {weights: {expensive: {input: 2, output: 10}}}")
 		s.send("POST /v1/responses", background, `{"id":"r1","status":"queued","usage":null}`)
@@ -38,7 +38,7 @@ func TestBackgroundResponse(t *testing.T) {
 
 // A caller without a team gets its estimate back, although it fetches the result from another address.
 func TestBackgroundResponseWithoutTeam(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		s := newScriptedCluster(t, "", "team: {key: identity.org, unit: llm_tokens, limit: quota 1000000 per day}", "limits: [tokens, team]")
 		s.send("POST /v1/responses", background, `{"id":"r1","status":"queued"}`)
 		s.next([]string{`{"id":"r1","status":"completed","usage":` + usageJSON(100, 80) + `}`}).
@@ -53,7 +53,7 @@ func TestBackgroundResponseWithoutTeam(t *testing.T) {
 
 // Otherwise a caller could carry tokens into the next period.
 func TestEarlierPeriodIsNotRefunded(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		s := newScriptedCluster(t, "", "short: {unit: llm_tokens, limit: window 6000 per 10s}", "limits: [tokens, short]")
 		s.send("POST /v1/responses", background, `{"id":"r1","status":"queued"}`)
 		time.Sleep(time.Until(time.Now().Truncate(10 * time.Second).Add(10 * time.Second)))
@@ -68,7 +68,7 @@ func TestEarlierPeriodIsNotRefunded(t *testing.T) {
 
 // A run that continues after tool outputs is charged once.
 func TestRunWithTools(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		s := newScriptedCluster(t, "", "", "limits: [tokens]")
 		s.send("POST /v1/threads/t1/runs",
 			`{"stream":true}`, sse(`{"id":"run1","status":"queued"}`, `{"id":"run1","status":"requires_action"}`, "[DONE]"))
@@ -84,7 +84,7 @@ func TestRunWithTools(t *testing.T) {
 
 // Each run of a batch is charged, however its file was uploaded, and its usage replaces the estimate.
 func TestBatches(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		s := newScriptedCluster(t, "", `no: {when: 'model == "m" && identity.id == "eve"', limit: deny}`, "limits: [tokens, no]")
 		lines := strings.Repeat(`{"custom_id":"x","body":{"model":"m","max_tokens":995,"messages":[{"role":"user","content":"hi"}]}}`+
 			"\n", 10)
@@ -113,7 +113,7 @@ func TestBatches(t *testing.T) {
 
 // A POST that only reads known objects costs no more than a GET.
 func TestReadsByPost(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		s := newScriptedCluster(t, "", "", "limits: [tokens]")
 		s.send("POST /v9/jobs", `{"input":"hi","max_tokens":500}`, `{"id":"j1","status":"queued"}`)
 		done := `{"id":"j1","status":"completed","usage":` + usageJSON(100, 50) + `}`
@@ -135,7 +135,7 @@ func TestReadsByPost(t *testing.T) {
 
 // No bucket is refunded more than it was charged.
 func TestRefundsAreBounded(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		s := newScriptedCluster(t, "", "team: {key: header.X-Team, unit: llm_tokens, limit: quota 1000000 per day}",
 			"limits: [tokens, team], llm: {reserve_at_most: 100}")
 		s.team = "b"

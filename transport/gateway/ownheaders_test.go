@@ -5,11 +5,10 @@ import (
 	"net/http"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
-
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 // An account's headers replace the client's and the route's, on calls and health checks, and stay
@@ -31,7 +30,7 @@ routes:
       - {url: "http://first", headers: {X-Project: first, X-Source: first, Api-Key: secret, Accept-Encoding: br}}
       - {url: "http://second", headers: {X-Project: second}, priority: 2}
       - {url: "http://third", priority: 3}`
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var mu sync.Mutex
 		got := map[string]string{}
 		mock := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

@@ -5,13 +5,12 @@ import (
 	"net/http"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
-
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 func TestDialFailureIsRetried(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t, `
 routes:
   all: {path: /, upstreams: ["http://down", "http://up"]}
@@ -25,7 +24,7 @@ routes:
 }
 
 func TestOnlySafeRequestsAreResent(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var calls atomic.Int64
 		r := newFixture(t, `
 routes:
@@ -45,7 +44,7 @@ routes:
 }
 
 func TestUnhealthyUpstreamIsSkipped(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var healthy atomic.Bool
 		var calls atomic.Int64
 		r := newFixture(t, `
@@ -81,7 +80,7 @@ routes:
 }
 
 func TestLeastRequests(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		hold := make(chan struct{})
 		var slow, quick atomic.Int64
 		r := newFixture(t, `

@@ -8,10 +8,10 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket/testtier"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 const preflightPolicy = `
@@ -42,7 +42,7 @@ func (r *fixture) preflight(target, method, address string, headers ...string) (
 }
 
 func TestPreflightCarriesNothing(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var got *http.Request
 		r := newFixture(t, preflightPolicy, hosts{"up": http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			got = r
@@ -73,7 +73,7 @@ func TestPreflightCarriesNothing(t *testing.T) {
 
 // A preflight is denied only if the announced request would be, whatever its credentials and headers.
 func TestPreflightMeetsAddressDenials(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t, preflightPolicy, hosts{"up": http.HandlerFunc(hello)})
 		for request, want := range map[string]int{
 			"GET / 198.51.100.1": 200, "GET /members 198.51.100.1": 200, "GET /staff 198.51.100.1": 200,
@@ -95,7 +95,7 @@ func TestPreflightMeetsAddressDenials(t *testing.T) {
 
 // A ban of the address stops its preflights. A spent limit does not, and they do not spend it.
 func TestPreflightMeetsAddressBans(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t, `
 trusted_proxies: [192.0.2.0/24]
 limits:
@@ -123,7 +123,7 @@ routes:
 
 // The bucket is the same on routes of all kinds.
 func TestPreflightsAreLimitedPerAddress(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t, preflightPolicy+`  models: {kind: openai, path: /0, upstreams: ["http://up"]}
   tools: {kind: mcp, path: /1, upstreams: ["http://up"]}`, hosts{"up": http.HandlerFunc(func(http.ResponseWriter, *http.Request) {})})
 		passed := func(address string, n int) (passed int) {
@@ -157,7 +157,7 @@ func TestPreflightsBehindLoadBalancer(t *testing.T) {
 		{"unreadable", "", "X-Forwarded-For", "client-%d", "client-%d", "300 0"},
 		{"declared", "192.0.2.7", "X-Forwarded-For", "203.0.113.%d, 198.51.100.1", "198.51.100.%d, 198.51.100.1", "300 0"},
 	} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			r := newFixture(t, "trusted_proxies: ["+c.proxies+"]\nroutes: {all: {upstreams: 'http://up'}}", hosts{"up": http.HandlerFunc(hello)})
 			passed := func(format string, n int) (passed int) {
 				for i := range n {
@@ -177,7 +177,7 @@ func TestPreflightsBehindLoadBalancer(t *testing.T) {
 
 func TestInventedAddressesShareOnePreflightLimit(t *testing.T) {
 	testtier.Slow(t)
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t, "routes: {all: {upstreams: 'http://up'}}", hosts{"up": http.HandlerFunc(hello)})
 		rejections := map[string]int{}
 		for i := range 6010 {
@@ -191,7 +191,7 @@ func TestInventedAddressesShareOnePreflightLimit(t *testing.T) {
 }
 
 func TestPreflightOpensNoTunnel(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t, preflightPolicy, hosts{"up": http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 			w.WriteHeader(http.StatusSwitchingProtocols)
 		})})

@@ -6,15 +6,15 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/watch"
 )
 
 // An invalid, empty or missing file is logged and keeps the old prices.
 func TestPriceFileReload(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		path := filepath.Join(t.TempDir(), "prices.yaml")
 		write := func(text string) error { return os.WriteFile(path, []byte(text), 0o600) }
 		if err := write("m: {input: 0, output: 1000}"); err != nil {

@@ -4,9 +4,9 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"github.com/noriahq/noria/bucket/testtier"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 // steppedPrices has a prompt-length price step, service tiers and an automatic tier.
@@ -59,7 +59,7 @@ func TestPriceStepsAndServiceTiers(t *testing.T) {
 			tier(c.served), c.prompt, c.cached)
 		t.Run(c.name, func(t *testing.T) {
 			for _, isStream := range []bool{false, true} {
-				bubble.Test(t, func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
 					b := newBudgetCluster(t, steppedPrices, "100")
 					if isStream {
 						b.send(postChat, `{"stream":true,`+call, sse(`{"choices":[{"delta":{"content":"a"}}]}`, response, "[DONE]"))
@@ -77,7 +77,7 @@ func TestPriceStepsAndServiceTiers(t *testing.T) {
 }
 
 func TestBatchCostsThePricesOfItsTier(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		b := newBudgetCluster(t, "m: {input: 2, output: 4, service_tiers: {batch: {input: 1, output: 2}}}", "100")
 		b.send("POST /v1/batches", `{"input_file_id":"foreign"}`, `{"id":"batch1","status":"validating"}`)
 		b.send("GET /v1/batches/batch1", "", `{"id":"batch1","status":"completed","usage":`+usageJSON(1000, 50)+`}`)
@@ -86,7 +86,7 @@ func TestBatchCostsThePricesOfItsTier(t *testing.T) {
 }
 
 func TestIncompletePricesAreLoggedOnce(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		b := newBudgetCluster(t, testPrices, "100")
 		for range 2 * len(b.gateways) { // the gateways take turns
 			b.send(postChat, chatWith("small", ""), `{"service_tier":"scale",`+chatUsage(1, 1)[1:])

@@ -3,9 +3,9 @@ package gateway_test
 import (
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"github.com/noriahq/noria/bucket/testtier"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 const workPrices = `
@@ -41,7 +41,7 @@ func TestPriceFollowsServingModelAndMode(t *testing.T) {
 		painter  = `"tools":[{"model":"painter","type":"image_generation"}]`
 		searches = `,"server_tool_use":{"web_search_requests":3}`
 	)
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		b := newPricingCluster(t)
 		for _, c := range []struct{ model, request, response, usage, reserved, cost string }{
 			{"large", "", `"model":"small",`, "", "0.01", "0.001"},
@@ -94,7 +94,7 @@ func TestMediaIsEstimated(t *testing.T) {
 	}
 	sound, words := strings.Repeat("x", 63_000), strings.Repeat("word ", 30)
 	mp3, wav := upload(sound), upload("RIFF....WAVEfmt ............\x00\x7d\x00\x00"+sound)
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		b := newPricingCluster(t)
 		for i, c := range []struct{ path, request, response, reserved, cost string }{
 			{"audio/speech", `{"model":"voice","input":"` + words + `"}`, "ID3", "0.0021", "0.0021"},
@@ -122,7 +122,7 @@ func TestMediaIsEstimated(t *testing.T) {
 // The usage of background work replaces exactly what its estimate has cost.
 func TestPricesOfBackgroundWork(t *testing.T) {
 	testtier.SkipUnderRace(t)
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		b := newPricingCluster(t)
 		b.send("POST /v1/videos", `{"model":"timed"}`, `{"id":"v1","status":"queued"}`)
 		b.send("GET /v1/videos/v1", "", `{"id":"v1","status":"in_progress","seconds":"4"}`)
@@ -143,7 +143,7 @@ func TestPricesOfBackgroundWork(t *testing.T) {
 
 func TestUpdatingMetadataIsFree(t *testing.T) {
 	testtier.SkipUnderRace(t)
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		b := newPricingCluster(t)
 		completion := `{"id":"chatcmpl-a","model":"small","choices":[{"message":{"content":"Hi"}}],"usage":` + usageJSON(500, 500) + "}"
 		run := `{"id":"run_a","thread_id":"thread_a","model":"small","status":"completed","usage":` + usageJSON(500, 500) + "}"

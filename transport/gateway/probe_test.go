@@ -9,9 +9,8 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
-
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 // A probedServer is an upstream whose health checks and calls have separate outcomes.
@@ -113,7 +112,7 @@ func (r *fixture) startChats(n int) (wait func() map[int]int) {
 // A wrong health check costs one probe. Then the upstream gets all slots.
 func TestSuccessfulProbeRestoresConcurrency(t *testing.T) {
 	for _, check := range []int{401, 404, 500} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			up := &probedServer{check: check, call: 200, takes: 2 * time.Second}
 			wait := newProbedFixture(t, 4, oneProbedUpstream, hosts{"one": up}).startChats(9)
 			time.Sleep(time.Second)
@@ -132,7 +131,7 @@ func TestSuccessfulProbeRestoresConcurrency(t *testing.T) {
 func TestFailedProbeKeepsItsPlace(t *testing.T) {
 	for _, status := range []int{500, 502, 503, 529} {
 		for _, checkAfterward := range []int{200, 404} {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				up := &probedServer{check: 503, call: status, takes: quickCall}
 				wait := newProbedFixture(t, 3, `kind: openai, upstreams: ["http://one", "http://two"]`, hosts{"one": up, "two": up}).
 					startChats(6)
@@ -147,7 +146,7 @@ func TestFailedProbeKeepsItsPlace(t *testing.T) {
 			})
 		}
 	}
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		up := &probedServer{check: 404, call: 503, takes: quickCall}
 		wait := newProbedFixture(t, 1, oneProbedUpstream, hosts{"one": up}).startChats(4)
 		time.Sleep(5 * time.Second)
@@ -161,7 +160,7 @@ func TestFailedProbeKeepsItsPlace(t *testing.T) {
 
 // A probe that may have run is not resent. The requests behind it keep waiting.
 func TestUnsafeProbeIsSentOnce(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		up := &probedServer{check: 503, call: 503}
 		wait := newProbedFixture(t, 4, `upstreams: ["http://one"], `+ownCredential, hosts{"one": up}).startChats(20)
 		time.Sleep(3 * time.Second)
@@ -175,7 +174,7 @@ func TestUnsafeProbeIsSentOnce(t *testing.T) {
 
 // An upstream that served despite its check is probed again after it fails.
 func TestOutageUnderWrongHealthCheck(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		up := &probedServer{check: 404, call: 200}
 		r := newProbedFixture(t, 4, oneProbedUpstream, hosts{"one": up})
 		r.chatAs("ann", "first")
@@ -192,7 +191,7 @@ func TestOutageUnderWrongHealthCheck(t *testing.T) {
 
 func TestPoisonedProbeBlocksNobody(t *testing.T) {
 	for status, next := range map[int]string{400: "ann", 500: "ann", 502: "ann", 503: "bob"} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			up := &probedServer{check: 404, call: 200, poison: status, takes: quickCall}
 			r := newProbedFixture(t, 4, oneProbedUpstream, hosts{"one": up})
 			var poisoned sync.WaitGroup
@@ -209,7 +208,7 @@ func TestPoisonedProbeBlocksNobody(t *testing.T) {
 
 func TestProbeWithoutResponse(t *testing.T) {
 	t.Run("its client leaves", func(t *testing.T) {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			up := &probedServer{check: 503, call: 200, takes: time.Hour}
 			r := newProbedFixture(t, 4, `upstreams: ["http://one"]`, hosts{"one": up})
 			r.abandonAfter(time.Second, "/", "")
@@ -221,7 +220,7 @@ func TestProbeWithoutResponse(t *testing.T) {
 		})
 	})
 	t.Run("the upstream hangs", func(t *testing.T) {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			up := &probedServer{check: 503, call: 200, takes: time.Hour}
 			got := newProbedFixture(t, 4, oneProbedUpstream+", timeout: 30s", hosts{"one": up}).startChats(4)()
 			if arrived, _ := up.take(); len(arrived) != 1 || got[504] != 1 || got[503] != 3 {
@@ -230,7 +229,7 @@ func TestProbeWithoutResponse(t *testing.T) {
 		})
 	})
 	t.Run("calls outlast the wait", func(t *testing.T) {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			up := &probedServer{check: 404, call: 200, takes: 40 * time.Second}
 			if got := newProbedFixture(t, 4, oneProbedUpstream, hosts{"one": up}).startChats(4)(); got[200] != 4 {
 				t.Errorf("statuses %v, want all served", got)
@@ -241,7 +240,7 @@ func TestProbeWithoutResponse(t *testing.T) {
 
 // A request that another limit denies at its turn does not keep the right to probe.
 func TestDeniedRequestIsNoProbe(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		up := &probedServer{check: 503, call: 400, takes: quickCall}
 		r := newFixture(t, strings.Replace(probedPolicy(4, oneProbedUpstream+", limits: [once]"),
 			"limits: {", "limits: {once: {key: header.x-user, limit: quota 2}, ", 1), hosts{"one": up})
@@ -260,7 +259,7 @@ func TestDeniedRequestIsNoProbe(t *testing.T) {
 
 // Only a request without a healthy upstream of its own probes.
 func TestProbesConcernEligibleUpstreams(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		failing, passing := &probedServer{check: 404, call: 200}, &probedServer{check: 200, call: 200}
 		r := newProbedFixture(t, 4, `kind: openai, upstreams: [{url: "http://one"}, {url: "http://two", models: [m], priority: 2}]`,
 			hosts{"one": failing, "two": passing})
@@ -298,7 +297,7 @@ func TestProbesAreLocalToGateway(t *testing.T) {
 
 // Under a wrong health path, requests that the application rejects do not hold up the queue.
 func TestRejectedProbesBlockNobody(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		s := &probedServer{check: http.StatusNotFound, call: http.StatusNotFound, takes: quickCall}
 		r := newProbedFixture(t, 4, oneProbedUpstream, hosts{"one": s})
 		began := time.Now()

@@ -10,12 +10,12 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/money"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/gateway"
 )
 
@@ -194,7 +194,7 @@ func withProviders(t *testing.T, name string, route accountRoute, test func(*tes
 	t.Helper()
 	policy := pricesSection(t, providerPrices) + route.policy()
 	t.Run(name, func(t *testing.T) {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			c := &providerCluster{t: t, route: route, cluster: startCluster(t, "a", "b", "c")}
 			c.first, c.second = &provider{name: "first", foreignError: "no"}, &provider{name: "second", foreignError: "no"}
 			for _, name := range c.cluster.Names() {

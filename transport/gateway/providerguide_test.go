@@ -9,10 +9,10 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket/policy"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/gateway"
 )
 
@@ -94,7 +94,7 @@ func TestProviderGuidePolicies(t *testing.T) {
 		},
 	} {
 		t.Run(tt.heading, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				f := startGuidePolicy(t, tt.heading, echoURLAndKeys)
 				expectGuideCall(f, tt.path, tt.body, tt.header, tt.host+strings.Replace(tt.path, "/gpt-4o/", "/ptu-gpt-4o/", 1)+" "+tt.header+": "+tt.key)
 			})
@@ -104,7 +104,7 @@ func TestProviderGuidePolicies(t *testing.T) {
 
 func TestProviderGuideSpillsOver(t *testing.T) {
 	const path = "/openai/v1/chat/completions"
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := startGuidePolicy(t, "Azure OpenAI with spillover", echoURLAndKeys)
 		large := strings.Replace(guideChat, "Hi", strings.Repeat("word ", 13000), 1) // two fit the reserved burst
 		for _, name := range []string{"reserved", "reserved", "paygo"} {
@@ -114,7 +114,7 @@ func TestProviderGuideSpillsOver(t *testing.T) {
 }
 
 func TestSelfHostedGuideSpillsOverUntilBudgetIsSpent(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := startPagePolicy(t, "self-hosted-model.md", "Spill over to a paid provider", func(w http.ResponseWriter, r *http.Request) {
 			var call struct{ Model string }
 			_ = json.NewDecoder(r.Body).Decode(&call)

@@ -6,13 +6,12 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
-
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 func TestQueueOverflowIsDenied(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t, `
 limits:
   calm: {limit: 1/s burst 1 queue 3}
@@ -54,7 +53,7 @@ routes:
 }
 
 func TestRouteBoundsQueueWaitAndLength(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t, `
 limits:
   calm: {limit: 1/s burst 1 queue 100}
@@ -82,7 +81,7 @@ routes:
 }
 
 func TestQueueHoldsNoSlot(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t, `
 limits:
   user: {key: path, limit: 1/s burst 1 queue 5}
@@ -108,7 +107,7 @@ routes: {all: {path: /, upstreams: ["http://up"], limits: [user, gpu]}}
 }
 
 func TestLeavingQueueChargesNoOtherLimit(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t, `
 limits:
   calm: {limit: 1/s burst 1 queue 100}

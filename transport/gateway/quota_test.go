@@ -11,10 +11,10 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket/testtier"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 const (
@@ -144,7 +144,7 @@ func TestTokenQuotaUnderConcurrentCallsAtLength(t *testing.T) {
 func checkQuotaSeeds(t *testing.T, from, to uint64) {
 	t.Helper()
 	for seed := from; seed < to; seed++ {
-		t.Run(fmt.Sprint(seed), func(t *testing.T) { bubble.Test(t, func(t *testing.T) { checkQuotas(t, seed) }) })
+		t.Run(fmt.Sprint(seed), func(t *testing.T) { synctest.Test(t, func(t *testing.T) { checkQuotas(t, seed) }) })
 	}
 }
 
@@ -245,7 +245,7 @@ func TestTokenReservations(t *testing.T) {
 		"strict":             {quota, "llm: {reserve: strict}", "", chatWith("m", ""), 1029},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				r := newFixture(t, fmt.Sprintf(`%s
 limits: {tokens: {unit: llm_tokens, %s}}
 routes: {all: {kind: openai, upstreams: ["http://up"], limits: [tokens], %s}}
@@ -282,7 +282,7 @@ func TestWaitForReservedTokens(t *testing.T) {
 		"explicit setting": {[]string{quota}, "llm: {default_max_tokens: 1024}", 2 * time.Second, free, 429, 0, ""},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				gateways := newQuotaGateways(t, c.route, c.limits...)
 				var first sync.WaitGroup
 				defer first.Wait()
@@ -302,7 +302,7 @@ func TestWaitForReservedTokens(t *testing.T) {
 
 // Calls that end before others can take the rest do not get those rejected until the next period.
 func TestInstantCallsShareSmallQuota(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		gateways := newQuotaGateways(t, "", "limit: quota 10000 per day")
 		var calls sync.WaitGroup
 		for i := range 60 {
@@ -318,7 +318,7 @@ func TestInstantCallsShareSmallQuota(t *testing.T) {
 
 // Calls that wait for the last tokens of a period reserve in full when the next one begins.
 func TestWaitingCallsReserveInFullAfterReset(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		reset := time.Now().Truncate(time.Hour).Add(time.Hour)
 		time.Sleep(time.Until(reset) - 30*time.Second) // before the cluster starts, which is slow to simulate
 		gateways := newQuotaGateways(t, "", "limit: quota 40000 per hour")
@@ -340,7 +340,7 @@ func TestWaitingCallsReserveInFullAfterReset(t *testing.T) {
 
 // A call that could take the rest of one quota, but waits for another, reserves in full after the first is reset.
 func TestRestIsNotKeptWhileWaiting(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		reset := time.Now().Truncate(time.Hour).Add(time.Hour)
 		time.Sleep(time.Until(reset) - 30*time.Second)
 		r := newQuotaGateways(t, "", "key: identity.id, limit: quota 40000 per hour", "key: identity.org, limit: quota 60000")[0]
@@ -359,7 +359,7 @@ func TestRestIsNotKeptWhileWaiting(t *testing.T) {
 
 // A budget that resizes its own reservation neither undoes the rest, nor checks an admitted call again.
 func TestRestBesideBudget(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := newQuotaGateways(t, withBudget, "limit: quota 10000 per day")[0]
 		r.callAs("ann", plannedCall{Model: "m", Output: 100})
 		began := time.Now()
@@ -372,7 +372,7 @@ func TestRestBesideBudget(t *testing.T) {
 
 // A node's share does not show whether other calls are running, so no call takes its rest.
 func TestShareAdmitsOnlyFullReservations(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		reset := time.Now().Truncate(time.Hour).Add(time.Hour)
 		time.Sleep(time.Until(reset) - time.Minute)
 		c := startCluster(t, "a", "b", "c")
@@ -392,7 +392,7 @@ routes: {all: {kind: openai, upstreams: ["http://up"], limits: [tokens]}}
 
 // A shadow quota reports the calls that the enforced one would reject for good.
 func TestShadowQuotaReportsOnlySpentQuota(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := newQuotaGateways(t, "", "limit: quota 2000 per day, shadow: true")[0]
 		for i, expected := range []string{"", "", "a"} {
 			res, _ := r.do("POST", "/v1/chat/completions", plannedCall{Model: "m", Output: 1500}.body(), "X-User", "ann")

@@ -10,9 +10,8 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
-
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 // queuedPolicy has one slot at the given host, which gets a header of its own.
@@ -67,7 +66,7 @@ func TestWaitingRequestsGetCurrentUpstreams(t *testing.T) {
 	} {
 		for _, situation := range []string{"busy", "gone", "gone, HTTP/2"} { // requests wait for a first turn, or for another
 			t.Run(name+", "+situation, func(t *testing.T) {
-				bubble.Test(t, func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
 					old, current := &recordingServer{t: t, name: "old"}, &recordingServer{t: t, name: "new"}
 					servers, want := hosts{"new": current}, 5
 					if situation == "busy" {
@@ -139,7 +138,7 @@ routes: {r: {kind: openai, llm: {%s}, scheduler: s, limits: [tokens], headers: {
 	}
 	for before := range bodies {
 		for after, want := range bodies {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				old, current := &recordingServer{t: t, name: "old"}, &recordingServer{t: t, name: "new"}
 				r := newFixture(t, policyWith(before, "old"), hosts{"old": old, "new": current})
 				var all sync.WaitGroup
@@ -160,7 +159,7 @@ routes: {r: {kind: openai, llm: {%s}, scheduler: s, limits: [tokens], headers: {
 }
 
 func TestReloadsDoNotExtendWait(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t, queuedPolicy("http", "gone"), nil)
 		var reloads sync.WaitGroup
 		defer reloads.Wait()
@@ -178,7 +177,7 @@ func TestReloadsDoNotExtendWait(t *testing.T) {
 }
 
 func TestWaitingRequestsGetCurrentAddresses(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		s := newSite(t)
 		old, host := s.serve("pods", respondWith("old"))
 		r := newFixture(t, strings.Replace(queuedPolicy("http", "pods"), "kind:", "all_addresses: true, kind:", 1), nil, s.connect)

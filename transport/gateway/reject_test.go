@@ -19,7 +19,6 @@ import (
 	"google.golang.org/protobuf/types/known/emptypb"
 
 	"github.com/noriahq/noria/bucket/testtier"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 // twoCallPolicy fits two concurrent 4,096-token calls under each kind of limit.
@@ -69,7 +68,7 @@ func TestReservedIsNotSpent(t *testing.T) {
 		for _, path := range []string{
 			"/day/chat/completions", "/once/chat/completions", "/rate/v1/messages", "/slots/chat/completions", "/bytes",
 		} {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				c := startCluster(t, nodes...)
 				up := hosts{"up": delayed(usageUpstream(20, 30))}
 				first := newFixtureAt(t, c.Node("a"), twoCallPolicy, up)
@@ -108,7 +107,7 @@ func TestReservedIsNotSpent(t *testing.T) {
 // An SDK's last attempt should come after the reserving calls have ended.
 func TestRetryAfterFollowsCallDuration(t *testing.T) {
 	testtier.Slow(t)
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		for took, want := range map[time.Duration][3]string{
 			2 * time.Second: {"1", "4", "15"}, 20 * time.Second: {"1", "20", "40"}, 5 * time.Minute: {"1", "30", "55"},
 		} {
@@ -138,7 +137,7 @@ func TestRetryAfterFollowsCallDuration(t *testing.T) {
 }
 
 func TestSpentQuotaUsesOpenAIErrorCode(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t, twoCallPolicy, hosts{"up": usageUpstream(20, 9970)})
 		for path, after := range map[string]bool{"/day/chat/completions": true, "/once/chat/completions": false} {
 			if res, body := r.do("POST", path, chat(4096, ""), "X-User", "ann"); res.StatusCode != http.StatusOK {
@@ -162,7 +161,7 @@ func TestSpentQuotaUsesOpenAIErrorCode(t *testing.T) {
 
 // The headers show that the other limits were not charged.
 func TestRemainingAfterRejection(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t, `
 limits:
   requests: {key: [], limit: 1/h}
@@ -223,7 +222,7 @@ routes:
 			"X-Ratelimit-Remaining-Requests": "999", "X-Ratelimit-Limit-Requests": "1000", "X-Ratelimit-Reset-Requests": "3.6s",
 		}},
 	} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			r := newFixture(t, policy, hosts{"up": http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 				for name, values := range expected {
 					w.Header()[name] = values
@@ -252,7 +251,7 @@ routes:
 }
 
 func TestRejectedGRPC(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t, twoPerHourPolicy+"  none: {path: /none.S, methods: [GET], upstreams: [\"http://up\"]}\n",
 			hosts{"up": http.HandlerFunc(hello)})
 		for range 2 {
@@ -277,7 +276,7 @@ func TestRejectedGRPC(t *testing.T) {
 }
 
 func TestRejectedGRPCContentTypes(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t, twoPerHourPolicy, hosts{"up": http.HandlerFunc(hello)})
 		for range 2 {
 			r.do("GET", "/", "")
@@ -310,7 +309,7 @@ routes:
   bounded: {path: /, kind: openai, upstreams: ["http://up"], limits: [tokens], llm: {reserve_at_most: 1000, weights: {default: {output: 4}}}}
   free: {path: /free, kind: openai, upstreams: ["http://up"], limits: [tokens]}
 `
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t, policy, hosts{"up": usageUpstream(20, 1500)})
 		for _, c := range []struct {
 			path, body string

@@ -5,10 +5,10 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket/testtier"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/callers"
 	"github.com/noriahq/noria/transport/gateway"
 	"github.com/noriahq/noria/transport/gateway/demo"
@@ -64,7 +64,7 @@ func TestFinalRejections(t *testing.T) {
 		{"limit: 1/m", "Retry in 1m", 429, 0},
 	} {
 		t.Run(c.limit, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				f := newFinalFixture(t, c.limit, "strict")
 				f.spendDollar(0)
 				res, body := f.spendDollar(c.padding)
@@ -83,7 +83,7 @@ func TestFinalRejections(t *testing.T) {
 
 // A budget that is only reserved may be free in a moment.
 func TestReservedBudgetStaysRetryable(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := newFinalFixture(t, "unit: usd, limit: quota 1 per month", "strict")
 		go f.spendDollar(0, "X-Demo-Pace", "10s")
 		time.Sleep(time.Second)
@@ -97,7 +97,7 @@ func TestReservedBudgetStaysRetryable(t *testing.T) {
 
 // A stream that exhausts its budget ends with the same facts, under a code that agents print.
 func TestFinalEndOfStream(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := newFinalFixture(t, "unit: usd, limit: quota 0.05 per month", "slices, slice: 20")
 		_, body := f.do("POST", "/v1/responses", `{"model":"m","input":"hi","stream":true}`, "X-Api-Key", "sk-ann",
 			"X-Demo-Pieces", "200", "X-Demo-Pace", "100ms")
@@ -112,7 +112,7 @@ func TestFinalEndOfStream(t *testing.T) {
 
 // Each rejection appears once in its caller's usage, and the access log names the key.
 func TestEveryRejectionIsRecorded(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f, name, sent := newFinalFixture(t, "unit: usd, limit: quota 1 per month", "strict"), identity.HashKey("sk-ann")[:16], 0
 		// Without this, the client ignores its Expect header, and an oversized upload races with the rejection.
 		f.client.Transport.(*http.Transport).ExpectContinueTimeout = time.Minute

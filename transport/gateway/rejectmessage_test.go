@@ -7,10 +7,10 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket/testtier"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/telemetry"
 )
 
@@ -30,7 +30,7 @@ func TestRejectionMessage(t *testing.T) {
 		{"mcp", "kind: mcp,", "/", "application/json", `{"jsonrpc":"2.0","id":1,"method":"tools/call","params":{"name":"search"}}`},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				node := startCluster(t, "a").Node("a")
 				r := newFixtureAt(t, node, "limits: {client: {key: [client.ip], limit: 1/h}}\n"+
 					"routes: {all: {path: /, "+c.kind+" upstreams: ['http://up'], limits: [client]}}", hosts{"up": http.HandlerFunc(hello)})

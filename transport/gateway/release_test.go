@@ -10,10 +10,10 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket/testtier"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/gateway"
 	"github.com/noriahq/noria/transport/metrics"
 )
@@ -129,7 +129,7 @@ func endCases() map[string]endCase {
 // than requests.
 func TestReleasedBeforeTheEnd(t *testing.T) {
 	testtier.Slow(t)
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, "a", "b")
 		c.Net.SetLatency(5 * time.Millisecond)
 		for name, e := range endCases() {
@@ -166,7 +166,7 @@ func TestSlotIsKeptUntilTheEnd(t *testing.T) {
 			`data: {"method":"m","params":{"result":1}}` + "\n\n", false, true,
 		},
 	} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			r := newFixture(t, serialPolicy, hosts{"up": e})
 			e.send(r, r.client, "ann")
 			if res, _ := r.do("GET", "/plain", "", "X-User", "ann"); res.StatusCode != http.StatusTooManyRequests {
@@ -181,7 +181,7 @@ func TestSlotIsKeptUntilTheEnd(t *testing.T) {
 func TestUsageAfterTheLastEvent(t *testing.T) {
 	testtier.Slow(t)
 	for _, output := range []int64{1, 300, 1500} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			r := newFixture(t, tokenPolicy, hosts{"up": http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 				w.Header().Set("Content-Type", "text/event-stream")
 				fmt.Fprintf(w, "data: {\"choices\":[{\"delta\":{\"content\":%q}}]}\n\ndata: [DONE]\n\n", strings.Repeat("four", 50))
@@ -206,7 +206,7 @@ func TestUsageAfterTheLastEvent(t *testing.T) {
 // The response is delayed by at most 500ms, and the slot is freed once the holder recovers. The
 // retried settlement is not counted as an error.
 func TestStalledHolderDelayIsBounded(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, "a", "b", "c")
 		counts, log := metrics.NewDecisions("a"), &syncBuffer{}
 		counts.LogErrorsTo(slog.New(slog.NewTextHandler(log, nil)))
@@ -241,7 +241,7 @@ func TestStalledHolderDelayIsBounded(t *testing.T) {
 
 // A real Close frame frees the slot, but the same bytes in a payload do not.
 func TestReleasedBeforeTheCloseFrame(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		const closing = "\x88\x00"
 		data := "\x82\x02" + closing + "\x82\x7e\x01\x00" + strings.Repeat(closing, 128) +
 			"\x82\x7f\x00\x00\x00\x00\x00\x01\x00\x00" + strings.Repeat(closing, 1<<15)
@@ -283,7 +283,7 @@ func TestReleasedBeforeTheCloseFrame(t *testing.T) {
 // After a failover mid-request, the new holder has a replica of the unreleased slot, yet admits the
 // next request.
 func TestReleasedAtSuccessorBeforeNextRequest(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, "a", "b", "c")
 		r := newFixtureAt(t, c.Node("a"), serialPolicy,
 			hosts{"up": http.HandlerFunc(func(http.ResponseWriter, *http.Request) { time.Sleep(time.Second) })})

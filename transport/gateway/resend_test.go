@@ -10,9 +10,8 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
-
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 // arrivals counts requests by their X-Id header and the server that they reach.
@@ -61,7 +60,7 @@ func forEachRetryPath(t *testing.T, respond http.HandlerFunc, test func(t *testi
 	}
 	for _, name := range slices.Sorted(maps.Keys(routes)) {
 		t.Run(name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				seen := &arrivals{byID: map[string]map[string]int{}}
 				text := "identities: {anonymous: allow}\nroutes: {r: {retries: 3, timeout: 2s, " + routes[name] + "}}\n"
 				if strings.Contains(text, "scheduler:") {
@@ -127,7 +126,7 @@ func TestTimeoutIsNeverRetriedAtTheSameServer(t *testing.T) {
 
 // A request that times out at one server and is rejected by the other returns to the queue, but not to the first.
 func TestRequeuedRequestAvoidsServerThatTimedOut(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		seen := &arrivals{byID: map[string]map[string]int{}}
 		r := newFixture(t, `
 identities: {anonymous: allow}

@@ -5,8 +5,7 @@ import (
 	"net/http"
 	"sync/atomic"
 	"testing"
-
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
+	"testing/synctest"
 )
 
 func echoTarget(w http.ResponseWriter, r *http.Request) {
@@ -25,7 +24,7 @@ routes:
 `
 
 func TestRequestTargetIsPreserved(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t, rewritePolicy, hosts{"up": http.HandlerFunc(echoTarget)})
 		same := []string{
 			"/s?a=1;b=2", "/s?q=100%", "/s?q=100%25", "/s?z=1&a=2&m=50%", "/s?filter=a;b&sig=abc",
@@ -72,7 +71,7 @@ func TestRequestTargetIsPreserved(t *testing.T) {
 }
 
 func TestAmbiguousTargetIsRejected(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t, rewritePolicy+`  models: {kind: openai, path: /v1, upstreams: ["http://up"]}`, hosts{"up": http.HandlerFunc(echoTarget)})
 		for _, target := range []string{
 			"*", "http:http://up/kept", "x:y",
@@ -92,7 +91,7 @@ func TestAmbiguousTargetIsRejected(t *testing.T) {
 
 // The upstream gets the method that the limits saw.
 func TestStandardMethodIsForwardedInUpperCase(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t, rewritePolicy, hosts{"up": http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			_, _ = io.WriteString(w, r.Method)
 		})})
@@ -109,7 +108,7 @@ func TestStandardMethodIsForwardedInUpperCase(t *testing.T) {
 
 // An unescaped space from HTTP/2 could terminate the forwarded HTTP/1.1 request line.
 func TestSpaceInTargetIsEscaped(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t, rewritePolicy, hosts{"up": http.HandlerFunc(echoTarget)})
 		req := r.request("GET", "/", "")
 		req.URL.Path, req.URL.RawQuery = "/a", "b HTTP/1.0"
@@ -126,7 +125,7 @@ func TestSpaceInTargetIsEscaped(t *testing.T) {
 
 // Only redirects to the upstream's own address are rewritten.
 func TestLocation(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var location atomic.Value
 		r := newFixture(t, "trusted_proxies: [192.0.2.0/24]"+rewritePolicy,
 			hosts{"up": http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {

@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 func TestSpareLanesAreBounded(t *testing.T) {
@@ -26,7 +25,7 @@ func TestSpareLanesAreBounded(t *testing.T) {
 
 // Close keeps the connection of a complete response. It ends an incomplete one without delay.
 func TestCloseAbortsOnlyIncompleteResponses(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		network := clustertest.NewNet(1)
 		l, err := network.Listen("10.0.0.1:80")
 		if err != nil {

@@ -11,11 +11,11 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"golang.org/x/net/http2"
 
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/gateway"
 )
 
@@ -29,7 +29,7 @@ func TestTimeoutBoundsUpstreamPauses(t *testing.T) {
 		}
 	})
 	for _, scheme := range []string{"http", "h2c"} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			r := newFixture(t, "routes: {all: {upstreams: '"+scheme+"://up', timeout: 10s, retries: 0}}", hosts{"up": app})
 			for _, c := range []struct {
 				upstreamPause string
@@ -63,7 +63,7 @@ func TestLargeBodiesReuseConnections(t *testing.T) {
 		isChunked bool
 		want      int64
 	}{{60_000, false, 1}, {200_000, false, 4}, {200_000, true, 4}} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			r := newFixture(t, "routes: {all: {upstreams: 'h2c://up', upstream_idle: 1m}}", hosts{"up": http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
 				_, _ = io.Copy(io.Discard, r.Body)
 				time.Sleep(time.Duration(min(len(r.URL.RawQuery), 1)) * time.Second)
@@ -95,7 +95,7 @@ func TestLargeBodiesReuseConnections(t *testing.T) {
 // A server that refuses every stream gets a bounded number of them, and a model call or an empty request even without retries.
 func TestResendsAreBounded(t *testing.T) {
 	for route, want := range map[string]int64{"retries: 0": 1, "retries: 1": 22, "retries: 0, kind: openai": 11, "retries: 0, path: /": 11} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			content := `{"model": "m", "messages": []}`
 			if strings.Contains(route, "path") {
 				content = ""
@@ -139,7 +139,7 @@ func refuseStreams(c net.Conn, count *atomic.Int64) {
 // Beyond the gateway's bound, an HTTP/2 upload that waits gets a prompt 503, in a queue or at an upstream.
 func TestWaitingUploadsAreBounded(t *testing.T) {
 	for _, path := range []string{"/queued", "/hung"} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			r := newFixture(t, `
 limits: {pace: {limit: 1/10s burst 1 queue 10}}
 routes:
@@ -176,7 +176,7 @@ routes:
 
 // A client that reads only after its upload gets every kind of rejection.
 func TestRejectedUploadIsDrained(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t, "routes: {all: {path: /a, upstreams: 'http://up', max_body: 1MiB}}", hosts{"up": http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
 			_, _ = io.Copy(io.Discard, r.Body)
 		})})
@@ -204,7 +204,7 @@ func TestRejectedUploadIsDrained(t *testing.T) {
 
 // After a 503, only MCP messages that run nothing go to another server.
 func TestOnlyMCPUpkeepIsResent(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var runs atomic.Int64
 		app := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			runs.Add(1)
@@ -226,7 +226,7 @@ func TestOnlyMCPUpkeepIsResent(t *testing.T) {
 
 // A streamed body that has met a 429 is still whole when a reload interrupts its wait for another turn.
 func TestRequeuedStreamSurvivesReload(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		current := &recordingServer{t: t, name: "new"}
 		withKey := strings.NewReplacer("headers: {", "headers: {Authorization: key, ")
 		r := newFixture(t, withKey.Replace(queuedPolicy("http", "old")), hosts{"new": current, "old": http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -250,7 +250,7 @@ func TestRequeuedStreamSurvivesReload(t *testing.T) {
 
 // An https proxy is offered neither the upstream's name nor HTTP/2.
 func TestEgressProxyHasItsOwnTLS(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		hellos := make(chan string, 1)
 		r := newFixture(t, "routes: {all: {upstreams: 'https://up', upstream_tls: {name: internal}, retries: 0}}", nil, func(c *gateway.Config) {
 			c.Proxy = http.ProxyURL(&url.URL{Scheme: "https", Host: "proxy"})

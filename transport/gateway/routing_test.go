@@ -5,8 +5,7 @@ import (
 	"net/http"
 	"strings"
 	"testing"
-
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
+	"testing/synctest"
 )
 
 // A request whose method a loose route does not list stays with its exact route, and meets the guards of both.
@@ -27,7 +26,7 @@ routes:
   pages: {path: /cors, upstreams: 'http://api', limits: [], forward_preflights: false}
   closed: {path: /cors/closed, methods: [PUT], loose: true, upstreams: 'http://api', limits: [], forward_preflights: false}
 `
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t, text, hosts{"api": http.HandlerFunc(echoTarget), "signup": http.HandlerFunc(echoTarget)})
 		for _, c := range []struct{ request, user, body, want string }{
 			{"POST /users", "", "spam=0123456789abcdef", `200 signup /users "signups";r=99, "shared";r=99`},
@@ -60,7 +59,7 @@ routes:
 
 // A preflight that matches a route for OPTIONS only loosely still meets the announced request's denials.
 func TestLooseOptionsRouteOpensNoPreflight(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t, `
 limits: {closed: {limit: deny}}
 routes:
@@ -77,7 +76,7 @@ routes:
 
 // Only a request with the exact path may read OAuth metadata without credentials.
 func TestLooseMetadataRouteNeedsExactPath(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t, `
 identities: {keys: {}, anonymous: deny}
 routes:
@@ -108,7 +107,7 @@ routes:
 	}
 	app := echoHeaders(append(names, "X-Forwarded-Host")...)
 	for _, proxies := range []string{"10.0.0.1", "192.0.2.7"} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			r := newFixture(t, fmt.Sprintf(text, proxies), hosts{"up": app})
 			for target, want := range map[string]string{
 				"http://WWW.test:81//a/orders": "www.test:81 /a/orders www.test:81", "/app": "up /app /app gateway",

@@ -10,11 +10,11 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/testtier"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/gateway"
 	"github.com/noriahq/noria/transport/internal/capability"
 )
@@ -128,7 +128,7 @@ func (f *scheduledCluster) wantSettled() {
 func TestScheduledStreams(t *testing.T) {
 	testtier.Slow(t)
 	for _, mode := range []string{"strict", "estimate", "slices, slice: 64"} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			f := newScheduledCluster(t, "used", "llm: {reserve: "+mode+"}")
 			var all sync.WaitGroup
 			for i := range 7 {
@@ -156,7 +156,7 @@ func TestScheduledStreams(t *testing.T) {
 
 // Waiting calls cannot exceed a budget together, and a spent budget is rejected without a wait.
 func TestScheduledBudget(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := newScheduledCluster(t, "used", ownCredential)
 		var all sync.WaitGroup
 		for i := range 15 {
@@ -178,7 +178,7 @@ func TestScheduledBudget(t *testing.T) {
 
 func TestScheduledCounts(t *testing.T) {
 	for counts, tokens := range map[string]int64{"used": 105, "larger": 200, "sum": 205} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			f := newScheduledCluster(t, counts, "retries: 0")
 			f.rejects.Store(1) // that call counts no tokens
 			f.stream(0, "ann")
@@ -191,7 +191,7 @@ func TestScheduledCounts(t *testing.T) {
 
 // The provider counts the prompt that it reports, which here has 5 tokens, even if the estimate is lower.
 func TestSumCountsReportedPrompt(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := newScheduledCluster(t, "sum", "retries: 0")
 		f.gateways["a"].do("POST", "/v1/chat/completions", `{"model":"m","stream":true,"max_tokens":200,"tokens":100,"chars":4}`, "X-User", "ann")
 		f.wantSettled()
@@ -213,7 +213,7 @@ func TestScheduledRetry(t *testing.T) {
 		{"caller's own account", "retries: 2", "3", "slow down", 1, 0, 0},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				f := newScheduledCluster(t, "used", c.route)
 				f.pause, f.reason = c.pause, c.reason
 				f.rejects.Store(c.rejects)
@@ -229,7 +229,7 @@ func TestScheduledRetry(t *testing.T) {
 
 // An exhausted account pauses all gateways. A call that waits for its retry holds nothing, and ends with its client.
 func TestScheduledPause(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := newScheduledCluster(t, "used", ownCredential)
 		f.rejects.Store(1)
 		f.isExhausted = true
@@ -268,7 +268,7 @@ func TestScheduledBodies(t *testing.T) {
 	body := `{"jsonrpc":"2.0","id":1,"method":"tools/call","params":{"name":"t"},"model":"m","messages":[],"pad":"` +
 		strings.Repeat("x", 200<<10) + `"}`
 	for _, kind := range []string{"http", "openai", "mcp"} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			var received atomic.Int64
 			r := newFixture(t, `
 limits: {pace: {limit: 6/m burst 1}}
@@ -291,7 +291,7 @@ routes: {all: {kind: `+kind+`, upstreams: ["http://up"], scheduler: api, read_ti
 // Headers lower the limit that decides, but only if they describe an account that all callers share.
 func TestScheduledLearning(t *testing.T) {
 	for route, expected := range map[string]string{ownCredential: `"calls";q=30;w=60`, "retries: 1": `"calls";q=60;w=60`} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			r := newFixture(t, `
 identities: {anonymous: allow}
 limits: {calls: {limit: 60/m, learn: requests}}
@@ -326,7 +326,7 @@ func (l leasedOutLimiter) CheckAll(ctx context.Context, rs []bucket.Request) (bu
 // A limit that only looks spent on arrival neither rejects the call nor charges it twice. An
 // abandoned call costs nothing.
 func TestScheduledLeasedTokens(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := newScheduledCluster(t, "used", ownCredential, func(c *gateway.Config) {
 			c.Limiter = leasedOutLimiter{c.Limiter}
 		})
@@ -344,7 +344,7 @@ func TestScheduledLeasedTokens(t *testing.T) {
 
 // A call keeps its turn while the gateway removes the max_tokens it added, and is requeued without it.
 func TestScheduledAmendedCall(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := newScheduledCluster(t, "used", ownCredential+", llm: {reserve: strict, default_max_tokens: 200}")
 		f.invalid = "max_"
 		f.rejects.Store(1)

@@ -15,6 +15,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"google.golang.org/grpc"
@@ -22,7 +23,6 @@ import (
 
 	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/gateway"
 )
 
@@ -127,7 +127,7 @@ func (s *flakyServer) post(r *fixture, n int, users ...string) int64 {
 
 func TestFailingServerIsAvoidedUntilItSucceeds(t *testing.T) {
 	for status, users := range map[int64][]string{502: {"ann"}, 520: {"ann", "bob"}, 408: {"ann", "bob", "kim"}} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			var a, b flakyServer
 			r := newFixture(t, twoServers, hosts{"a": &a, "b": &b})
 			a.status.Store(status)
@@ -152,7 +152,7 @@ func TestFailingServerIsAvoidedUntilItSucceeds(t *testing.T) {
 }
 
 func TestOthersShareAvoidedServersLoad(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var a, b, c flakyServer
 		r := newFixture(t, strings.Replace(twoServers, "http://b", "http://b, http://c", 1), hosts{"a": &a, "b": &b, "c": &c})
 		a.status.Store(http.StatusBadGateway)
@@ -163,7 +163,7 @@ func TestOthersShareAvoidedServersLoad(t *testing.T) {
 }
 
 func TestOneCallerEjectsNothing(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var a, b flakyServer
 		r := newFixture(t, twoServers, hosts{"a": &a, "b": &b})
 		random := rand.New(rand.NewPCG(1, 2))
@@ -179,7 +179,7 @@ func TestOneCallerEjectsNothing(t *testing.T) {
 }
 
 func TestLastServersAreNotEjected(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var a, b flakyServer
 		r := newFixture(t, twoServers, hosts{"a": &a, "b": &b})
 		a.status.Store(502)
@@ -194,7 +194,7 @@ func TestLastServersAreNotEjected(t *testing.T) {
 
 func TestRequestsFollowDNSWithoutCuttingStreams(t *testing.T) {
 	for _, upstream := range []string{"http://api", "h2c://api", "http://api, all_addresses: true"} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			s := newSite(t)
 			_, old := s.serve("api", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 				if _, _ = io.WriteString(w, "old"); r.URL.Path == "/quiet" {
@@ -222,7 +222,7 @@ func TestRequestsFollowDNSWithoutCuttingStreams(t *testing.T) {
 }
 
 func TestAddressesOutlastFailedLookups(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		const text = "routes: {api: {upstreams: http://api, all_addresses: true}}"
 		s := newSite(t)
 		_, a := s.serve("api", respondWith("a"))
@@ -257,7 +257,7 @@ func (c mutedConn) Write(p []byte) (int, error) {
 
 func TestRequestsLeaveDeadConnection(t *testing.T) {
 	for timeout, want := range map[string]time.Duration{"3s": 4 * time.Second, "1m": 30 * time.Second} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			var first atomic.Pointer[atomic.Bool]
 			r := newFixture(t, "routes: {api: {upstreams: h2c://up, retries: 0, timeout: "+timeout+"}}", hosts{"up": respondWith("")},
 				func(c *gateway.Config) {
@@ -288,7 +288,7 @@ func TestRequestsLeaveDeadConnection(t *testing.T) {
 // A POST is safe to resend after a stalled TLS handshake or a failed tunnel.
 func TestUnwrittenRequestIsResent(t *testing.T) {
 	for _, hasProxy := range []bool{false, true} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			s := newSite(t)
 			l, _ := s.listen("stalled") // it accepts no connection
 			defer l.Close()
@@ -320,7 +320,7 @@ func TestUnwrittenRequestIsResent(t *testing.T) {
 // Three gateways serve an HTTP and a gRPC application, whose servers are replaced under load.
 func TestRolloutOfUpstreams(t *testing.T) {
 	testtier.Slow(t)
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		const text = `
 limits: {client: {key: client.ip, limit: %d/s}}
 routes:

@@ -3,8 +3,7 @@ package gateway_test
 import (
 	"net/http"
 	"testing"
-
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
+	"testing/synctest"
 )
 
 // sessionServer returns an MCP server that knows only one session, whose ID is own.
@@ -26,7 +25,7 @@ func sessionServer(own string) http.Handler {
 
 func TestSessionsAreStickyAcrossNodes(t *testing.T) {
 	const policy = `routes: {mcp: {path: /, kind: mcp, upstreams: ["http://one", "http://two", "http://three"]}}`
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, "a", "b")
 		up := hosts{"one": sessionServer("1"), "two": sessionServer("2.x"), "three": sessionServer("3")}
 		first, second := newFixtureAt(t, c.Node("a"), policy, up), newFixtureAt(t, c.Node("b"), policy, up)

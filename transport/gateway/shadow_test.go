@@ -3,10 +3,10 @@ package gateway_test
 import (
 	"fmt"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket/testtier"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/callers"
 )
 
@@ -31,7 +31,7 @@ func TestShadowQuotaCountsAllSpend(t *testing.T) {
 	for _, unit := range []string{"usd", "llm_tokens", "bytes", "requests", "requests, count: [200]"} {
 		var spent [2]int64
 		for i, amount := range []string{"quota 1000000 per month", "quota 1 per month"} {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				b := newShadowFixture(t, unit, amount)
 				r := b.gatewayAt(startCluster(t, "a").Node("a"))
 				for range 15 {
@@ -52,7 +52,7 @@ func TestShadowSpendSurvivesStallAndFailover(t *testing.T) {
 	for unit, cost := range map[string]int64{"requests": 1, "usd": 2e9} {
 		for _, nodes := range [][2]string{{"a", "b"}, {"b", "c"}, {"c", "a"}} { // one of them is the holder
 			t.Run(fmt.Sprint(unit, nodes), func(t *testing.T) {
-				bubble.Test(t, func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
 					b, c := newShadowFixture(t, unit, "quota 2 per month"), startCluster(t, "a", "b", "c")
 					r := b.gatewayAt(c.Node(nodes[0]))
 					c.Freeze(nodes[1])
@@ -76,7 +76,7 @@ func TestShadowSpendSurvivesStallAndFailover(t *testing.T) {
 }
 
 func TestShadowThresholdsFollowSpend(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		time.Sleep(24*time.Hour - 2*time.Minute) // the bubble starts at midnight
 		b := newShadowFixture(t, "usd", "quota 10 per day")
 		r := b.gatewayAt(startCluster(t, "a").Node("a"))

@@ -6,11 +6,11 @@ import (
 	"net/http/httptest"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/policy"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/internal/capability"
 )
 
@@ -35,7 +35,7 @@ func TestShedRejectionIsCached(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			l := &sheddingLimiter{}
 			g, err := New(Config{Policy: p, Limiter: l})
 			if err != nil {

@@ -5,9 +5,8 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
-
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 // At shutdown, Cut ends a call between events with an error in its API's format, and charges what
@@ -33,7 +32,7 @@ func TestCutEndsCallsWithError(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				r := newFixture(t, strings.Replace(tokenPolicy, "1000/h", "quota 1000", 1),
 					hosts{"up": http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 						_, _ = io.Copy(io.Discard, r.Body)
@@ -77,7 +76,7 @@ func TestCutEndsCallsWithError(t *testing.T) {
 
 // A stream that reserves incrementally gets the error too.
 func TestCutEndsSlicedStream(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := newSliceCluster(t, "quota 10", "quota 100000")
 		res := f.open("a", streamSpec{Tokens: 5000})
 		defer res.Body.Close()

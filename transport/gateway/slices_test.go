@@ -5,11 +5,11 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket/money"
 	"github.com/noriahq/noria/bucket/testtier"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 const plentyTokens, oneDollar = "quota 100000000", "quota 1"
@@ -17,7 +17,7 @@ const plentyTokens, oneDollar = "quota 100000000", "quota 1"
 // With reserve: slices, streams reserve output in increments. Agents use little of their large
 // maximum, and reserving all of it would admit 6 of these calls.
 func TestSlicesAdmitLargeMaximums(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := newSliceCluster(t, oneDollar, plentyTokens)
 		if ends := f.sendConcurrently(50, streamSpec{Max: 16000, Tokens: 260}); ends[outcomeComplete] != 50 {
 			t.Errorf("the responses are %v, want 50 whole ones", ends)
@@ -36,7 +36,7 @@ func TestSlicesAtTheLastDollar(t *testing.T) {
 		"slow": {Max: 16000, Tokens: 16000}, "without a maximum or pauses": {Tokens: 16000, Fast: true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				f := newSliceCluster(t, oneDollar, plentyTokens)
 				ends := f.sendConcurrently(100, call)
 				if ends[outcomeAborted]+ends[outcomeRejected] != 100 || !call.Fast && ends[outcomeRejected] > 0 {
@@ -63,7 +63,7 @@ func TestSlicesAtTheLastDollar(t *testing.T) {
 func TestSlicesChargeTheReportedUsage(t *testing.T) {
 	testtier.Slow(t)
 	testtier.SkipUnderRace(t)
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := newSliceCluster(t, oneDollar, plentyTokens)
 		for _, chars := range []int{1, 3, 4, 5, 12} {
 			for _, call := range []streamSpec{{Tokens: 3000}, {Tokens: 3000, Fast: true}, {Tokens: 1000, Max: 1000}, {Tokens: 120}} {
@@ -85,7 +85,7 @@ func TestSlicesChargeTheReportedUsage(t *testing.T) {
 // costs what was forwarded.
 func TestSlicesStayOneAhead(t *testing.T) {
 	testtier.Slow(t)
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := newSliceCluster(t, oneDollar, plentyTokens)
 		at := f.nonHolder()
 		res, began := f.open(at, streamSpec{Tokens: 16000}), time.Now()
@@ -111,7 +111,7 @@ func TestSlicesStayOneAhead(t *testing.T) {
 
 // Until the usage of the prompt is reported, the output does not use up what was reserved for its highest price.
 func TestSlicesKeepThePromptReserved(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := newSliceCluster(t, oneDollar, plentyTokens)
 		var call sync.WaitGroup
 		call.Go(func() {
@@ -128,7 +128,7 @@ func TestSlicesKeepThePromptReserved(t *testing.T) {
 
 // A call whose maximum just fits is not ended for a slice that it cannot use.
 func TestSlicesStopAtTheMaximum(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := newSliceCluster(t, oneDollar, "quota 505")
 		f.wantOutcome("a", streamSpec{Max: 500, Tokens: 500}, outcomeComplete)
 		f.wantBillCharged()
@@ -137,7 +137,7 @@ func TestSlicesStopAtTheMaximum(t *testing.T) {
 
 // If one limit is exhausted, the error names it and the others are charged only for the generated output.
 func TestSlicesAreAtomicAcrossLimits(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := newSliceCluster(t, "quota 0.01 per day", plentyTokens)
 		body := f.wantOutcome("a", streamSpec{Tokens: 5000}, outcomeAborted)
 		if want := `Budget \"budget\" (quota 0.01 per day)`; !strings.Contains(body, want) ||
@@ -154,7 +154,7 @@ func TestSlicesAreAtomicAcrossLimits(t *testing.T) {
 
 // A stream continues if another call is refunded in time.
 func TestSlicesWaitForOtherCalls(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := newSliceCluster(t, oneDollar, "quota 1010")
 		var other sync.WaitGroup
 		other.Go(func() { f.wantOutcome("b", streamSpec{NoStream: true, Max: 800, Tokens: 260}, outcomeComplete) })
@@ -167,7 +167,7 @@ func TestSlicesWaitForOtherCalls(t *testing.T) {
 // A rate that refills soon slows a stream down, and does not end it.
 func TestSlicesWaitForRefill(t *testing.T) {
 	testtier.Slow(t)
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := newSliceCluster(t, oneDollar, "50/s burst 300")
 		began := time.Now()
 		f.wantOutcome("a", streamSpec{Tokens: 2000}, outcomeComplete)
@@ -181,7 +181,7 @@ func TestSlicesSurviveFailover(t *testing.T) {
 	testtier.Slow(t)
 	for _, rule := range []string{"share", "deny", "allow"} {
 		t.Run(rule, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				f := newSliceCluster(t, oneDollar+", on_lost: "+rule, plentyTokens+", durability: sync, on_lost: "+rule)
 				at, holder := f.nonHolder(), f.cluster.Holder(slicedKeys["budget"])
 				time.AfterFunc(4500*time.Millisecond, func() { f.cluster.Freeze(holder) })
@@ -198,7 +198,7 @@ func TestSlicesWithoutQuorum(t *testing.T) {
 	testtier.Slow(t)
 	for rule, want := range map[string]string{"deny": outcomeAborted, "allow": outcomeComplete} {
 		t.Run(rule, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				f := newSliceCluster(t, oneDollar+", on_lost: "+rule, plentyTokens+", on_lost: "+rule)
 				at := f.nonHolder()
 				time.AfterFunc(time.Second, func() { f.cluster.Cut(at) })
@@ -213,7 +213,7 @@ func TestSlicesWithoutQuorum(t *testing.T) {
 
 // A call without a stream reserves its maximum, and so does a stream that cannot be ended.
 func TestSlicesLeaveOtherCallsStrict(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := newSliceCluster(t, "quota 0.1", plentyTokens)
 		f.wantOutcome("a", streamSpec{NoStream: true, Max: 16000, Tokens: 100}, outcomeRejected)
 		f.wantOutcome("a", streamSpec{Gzip: true, Max: 16000, Tokens: 100}, outcomeRejected)

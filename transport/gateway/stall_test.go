@@ -9,10 +9,10 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket/testtier"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/certs"
 	"github.com/noriahq/noria/transport/gateway"
 )
@@ -106,7 +106,7 @@ func TestStalledClient(t *testing.T) {
 					continue // the path does not change the time
 				}
 				t.Run(idle+path+" "+way, func(t *testing.T) {
-					bubble.Test(t, func(t *testing.T) {
+					synctest.Test(t, func(t *testing.T) {
 						gone, access := make(chan time.Duration, 2), &syncBuffer{}
 						r := newFixture(t, fmt.Sprintf(oneSlotPolicy, idle), hosts{"up": bulkUpstream(gone)}, withAccessLog(access))
 						req := r.request("GET", path, "", "X-Size", "1000000")
@@ -148,7 +148,7 @@ func TestSlowClient(t *testing.T) {
 	for way, step := range map[string]int64{"HTTP/1.1": 32 << 10, "HTTP/2": 4 << 10, "TLS": 32 << 10} {
 		for _, path := range []string{"/fixed", "/chunked"} {
 			t.Run(way+path, func(t *testing.T) {
-				bubble.Test(t, func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
 					r := newFixture(t, fmt.Sprintf(oneSlotPolicy, "2s"), hosts{"up": bulkUpstream(make(chan time.Duration, 1))})
 					req := r.request("GET", path, "", "X-Size", fmt.Sprint(size))
 					if way == "TLS" {
@@ -173,7 +173,7 @@ func TestSlowClient(t *testing.T) {
 			})
 		}
 	}
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t, fmt.Sprintf(oneSlotPolicy, "1h"), hosts{"up": http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 			for range 3 {
 				_, _ = io.WriteString(w, "thinking ")
@@ -189,7 +189,7 @@ func TestSlowClient(t *testing.T) {
 
 // A stalled client is charged as if it had disconnected.
 func TestTokensOfStalledClient(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		gone := make(chan bool, 1)
 		r := newFixture(t, strings.Replace(tokenPolicy, "limits: [tokens]", "idle_timeout: 10s, limits: [tokens]", 1),
 			hosts{"up": http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -222,7 +222,7 @@ func TestTokensOfStalledClient(t *testing.T) {
 // A WebSocket client is disconnected only if it ignores pending data.
 func TestStalledWebSocket(t *testing.T) {
 	testtier.Slow(t)
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		gone := make(chan time.Duration, 1)
 		r := newFixture(t, fmt.Sprintf(oneSlotPolicy, "10s"), hosts{"up": upgradeUpstream(t, func(c io.ReadWriter) {
 			time.Sleep(time.Hour)

@@ -8,12 +8,12 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/noriahq/noria/bucket/testtier"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/gateway"
 )
 
@@ -105,7 +105,7 @@ func (s *scriptedCluster) sendConcurrently(n int, request, body string) map[int]
 const millionTokens = "unit: llm_tokens, limit: quota 1000000 per day"
 
 func TestStrictWritesTheMaximumThatItReserves(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		p := fixedProvider(0, chatUsage(1, 1))
 		r := newStrictCluster(t, p, millionTokens, "").gateways[0]
 		for _, c := range []struct{ path, sent, want string }{
@@ -148,7 +148,7 @@ func TestStrictWritesTheMaximumThatItReserves(t *testing.T) {
 }
 
 func TestStrictLearnsTheNameOfTheMaximum(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		p := &fakeProvider{respond: func(body string) (int, string) {
 			switch {
 			case strings.Contains(body, "wrong"):
@@ -179,7 +179,7 @@ func TestStrictLearnsTheNameOfTheMaximum(t *testing.T) {
 }
 
 func TestStrictReservesWorstCaseCost(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		b := newBudgetCluster(t, testPrices+"cacher: {input: 1, output: 0, cache_write: 2, cache_write_long: 4}", "100")
 		for i, c := range []struct{ body, want string }{
 			{chatWith("large", `,"n":2`), "8.0005"},
@@ -198,7 +198,7 @@ func TestStrictReservesWorstCaseCost(t *testing.T) {
 }
 
 func TestConcurrentStrictCallsStayWithinBudget(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		s := newStrictCluster(t, fixedProvider(time.Second, chatUsage(5, 8000)), "unit: usd, limit: quota 20 per day", "")
 		if got := s.sendConcurrently(30, postChat, chatWith("large", "")); got[200] != 4 || got[429] != 26 {
 			t.Errorf("statuses %v, want 4 calls of $4.0005 admitted", got)
@@ -222,7 +222,7 @@ func TestCallsWaitForReservationsOfOthers(t *testing.T) {
 		"a full queue": {2 * time.Second, "queue: {requests: 1}", 5, 5 * time.Second},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				s := newStrictCluster(t, fixedProvider(c.takes, chatUsage(5, 10)), budget, c.more)
 				if got := s.sendConcurrently(9, postChat, chatWith("large", "")); got[200] != c.admitted || got[429] != 9-c.admitted {
 					t.Errorf("statuses %v, want %d of 9 admitted", got, c.admitted)
@@ -242,7 +242,7 @@ func TestCallsWaitForReservationsOfOthers(t *testing.T) {
 }
 
 func TestStoredPromptsReservePreviousUsage(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		p := fixedProvider(100*time.Millisecond, `{"id":"resp_1","status":"completed","usage":{"input_tokens":9900,"output_tokens":100}}`)
 		s := newStrictCluster(t, p, "unit: usd, limit: quota 100 per day", "")
 		run := func(n int, more string, wantConcurrent int, wantLast string) {
@@ -269,7 +269,7 @@ func TestStoredPromptsReservePreviousUsage(t *testing.T) {
 }
 
 func TestUnboundedOutputIsSerialized(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		p := fixedProvider(100*time.Millisecond, chatUsage(1, 1))
 		s := newStrictCluster(t, p, millionTokens, "")
 		for model, want := range map[string]int{"unheard-of": 1, "amazon.titan-embed-text-v2": 3} {
@@ -282,7 +282,7 @@ func TestUnboundedOutputIsSerialized(t *testing.T) {
 }
 
 func TestConcurrentStoredPromptsStayWithinLimit(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		s := newStrictCluster(t, fixedProvider(time.Second, `{"usage":{"input_tokens":29900,"output_tokens":100}}`),
 			"unit: llm_tokens, limit: quota 100000", "")
 		if got := s.sendConcurrently(30, "POST /v1/responses",
@@ -293,7 +293,7 @@ func TestConcurrentStoredPromptsStayWithinLimit(t *testing.T) {
 }
 
 func TestBudgetRejectionsShowDollars(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		s := newStrictCluster(t, fixedProvider(20*time.Second, chatUsage(5, 5999)), "unit: usd, limit: quota 10 per day", "")
 		wantRejected := func(more, want string, headers ...string) {
 			t.Helper()

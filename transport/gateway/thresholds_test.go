@@ -13,6 +13,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
@@ -22,7 +23,6 @@ import (
 	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/telemetry"
 	"github.com/noriahq/noria/transport/callers"
 	"github.com/noriahq/noria/transport/console"
@@ -131,7 +131,7 @@ func (b *thresholdFixture) wantWebhooksNow(after string, want ...string) {
 }
 
 func TestThresholdsPage(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		b := newThresholdFixture(t)
 		r := b.gatewayAt(startCluster(t, "a").Node("a"))
 		b.call(r, 4000, 3999.5, 200)
@@ -161,7 +161,7 @@ func TestThresholdsPage(t *testing.T) {
 
 // A team's threshold names a caller without a team by its ID.
 func TestThresholdNamesCallerWithoutTeam(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		b := newThresholdFixture(t)
 		r := b.gatewayAt(startCluster(t, "a").Node("a"))
 		r.do("POST", "/v1/chat/completions", chatWith("m", `,"max_tokens":8000`), "X-User", "kim", "X-Uses", "8000")
@@ -173,7 +173,7 @@ func TestThresholdNamesCallerWithoutTeam(t *testing.T) {
 }
 
 func TestThresholdsIgnoreReservations(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		b := newThresholdFixture(t)
 		r := b.gatewayAt(startCluster(t, "a").Node("a"))
 		b.call(r, 3000, 3000, 200)
@@ -188,7 +188,7 @@ func TestThresholdsIgnoreReservations(t *testing.T) {
 }
 
 func TestRejectionFires100Percent(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		b := newThresholdFixture(t)
 		r := b.gatewayAt(startCluster(t, "a").Node("a"))
 		b.call(r, 1000, 1000, 200)
@@ -207,7 +207,7 @@ func TestRejectionFires100Percent(t *testing.T) {
 
 // This holds even if other calls keep triggering checks of the key.
 func TestOldRejectionFiresNothing(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		b := newThresholdFixture(t)
 		r := b.gatewayAt(startCluster(t, "a").Node("a"))
 		var long sync.WaitGroup
@@ -222,7 +222,7 @@ func TestOldRejectionFiresNothing(t *testing.T) {
 }
 
 func TestAbortedStreamFires100Percent(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := newSliceCluster(t, "quota 0.010005 per day, thresholds: [100%]", plentyTokens)
 		f.wantOutcome("a", streamSpec{Tokens: 5000}, outcomeAborted)
 		time.Sleep(3 * time.Second)
@@ -234,7 +234,7 @@ func TestAbortedStreamFires100Percent(t *testing.T) {
 }
 
 func TestThresholdsFollowGrantsAndPeriods(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		b := newThresholdFixture(t, "quota 5000 per month", "window 5000 per 2m", "unit: usd", "unit: llm_tokens")
 		r := b.gatewayAt(startCluster(t, "a").Node("a"))
 		b.call(r, 2000, 2000, 200) // 4,000 tokens, and 5 for the prompt
@@ -262,7 +262,7 @@ func TestThresholdsFollowGrantsAndPeriods(t *testing.T) {
 // after all nodes have restarted.
 func TestThresholdFiresOncePerCluster(t *testing.T) {
 	testtier.Slow(t)
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		b, dir := newThresholdFixture(t), t.TempDir()
 		c := clustertest.StartWith(t, clustertest.Setup{Config: func(c *cluster.Config) {
 			if c.Name == "g" {
@@ -298,7 +298,7 @@ func TestThresholdFiresOncePerCluster(t *testing.T) {
 
 // A partitioned gateway reports the threshold after healing, without another request.
 func TestThresholdWaitsForTheHolder(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		b, c := newThresholdFixture(t, "unit: usd", "unit: llm_tokens"), startCluster(t, "a", "b", "c")
 		name := c.Names()[slices.IndexFunc(c.Names(), func(n string) bool { return n != c.Holder("4:team4:acme") })]
 		b.call(b.gatewayAt(c.Node(name)), 2200, 2100, 200)
@@ -311,7 +311,7 @@ func TestThresholdWaitsForTheHolder(t *testing.T) {
 }
 
 func TestDrainReportsThresholds(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		b := newThresholdFixture(t, "quota 5000 per month", "quota 1", "unit: usd, ", "")
 		r := b.gatewayAt(startCluster(t, "a").Node("a"))
 		b.call(r, 1, 1, 200)

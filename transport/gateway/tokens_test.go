@@ -14,8 +14,6 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
-
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 const tokenPolicy = `
@@ -81,7 +79,7 @@ func usageUpstream(prompt, completion int) http.Handler {
 // A call reserves its estimate, and is charged by the usage that the upstream reports, in JSON and in a stream.
 func TestTokensAreSettled(t *testing.T) {
 	for _, more := range []string{"", `,"stream":true`, `,"stream":true,"stream_options":{"include_usage":true}`} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			r := newFixture(t, tokenPolicy, hosts{"up": usageUpstream(11, 30)})
 			res, body := r.do("POST", "/v1/chat/completions", chat(500, more), "X-User", "ann")
 			if res.StatusCode != http.StatusOK || !strings.Contains(body, "hello") {
@@ -104,7 +102,7 @@ func TestCostIgnoresPathSpelling(t *testing.T) {
 		"/v1/Chat/Completions", "/v1/CHAT/COMPLETIONS/", "/v1//Chat//Completions", "/v1/chat%2FCompletions",
 		"/v1/proxy/V1/chat/Completions",
 	} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			var seen string
 			r := newFixture(t, tokenPolicy, hosts{"up": http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 				seen = r.RequestURI
@@ -123,7 +121,7 @@ func TestCostIgnoresPathSpelling(t *testing.T) {
 }
 
 func TestConcurrentCallsStayWithinTokenLimit(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t, tokenPolicy, hosts{"up": usageUpstream(10, 90)})
 		var admitted sync.Map
 		var calls sync.WaitGroup
@@ -155,7 +153,7 @@ func TestConcurrentCallsStayWithinTokenLimit(t *testing.T) {
 }
 
 func TestUpstreamErrorsAreFree(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var status atomic.Int64
 		r := newFixture(t, tokenPolicy, hosts{"up": http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 			if status.Load() == 0 {
@@ -176,7 +174,7 @@ func TestUpstreamErrorsAreFree(t *testing.T) {
 }
 
 func TestAbortedStreamChargesReceivedPart(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t, tokenPolicy, hosts{"up": http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			w.Header().Set("Content-Type", "text/event-stream")
 			for {
@@ -214,7 +212,7 @@ func TestAbortedStreamChargesReceivedPart(t *testing.T) {
 // only its prompt.
 func TestTokensOfCanceledCalls(t *testing.T) {
 	for more, most := range map[string]int64{"": 220, `,"stream":true`: 120} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			r := newFixture(t, tokenPolicy, hosts{"up": http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
 				_, _ = io.Copy(io.Discard, r.Body) // servers detect disconnects only after the body
 				<-r.Context().Done()
@@ -241,7 +239,7 @@ func TestTokensOfCanceledCalls(t *testing.T) {
 // A disconnect costs the received part even if the upstream reports zero usage or compresses the stream.
 func TestTokensOfPlaceholders(t *testing.T) {
 	for _, encoding := range []string{"", "gzip"} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			r := newFixture(t, tokenPolicy, hosts{"up": http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 				w.Header().Set("Content-Type", "text/event-stream")
 				out := io.Writer(w)
@@ -279,7 +277,7 @@ func TestTokensOfPlaceholders(t *testing.T) {
 // WebSocket tokens cannot be counted, so routes with enforced token limits reject upgrades and
 // suggest an alternative.
 func TestWebSocketsAndTokens(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		node := startCluster(t, "a").Node("a")
 		tries := strings.Replace(tokenPolicy, "limit: 1000/h", "limit: 1000/h, shadow: true", 1)
 		plain := strings.NewReplacer("unit: llm_tokens, ", "").Replace(tokenPolicy)
@@ -308,7 +306,7 @@ func TestWebSocketsAndTokens(t *testing.T) {
 }
 
 func TestCachedDenialSkipsOtherLimits(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, "a", "b")
 		r := newFixtureAt(t, c.Node("a"), threeLimitPolicy, hosts{"up": http.HandlerFunc(hello)})
 		for i := range 12 { // some of these keys are on the other node
@@ -326,7 +324,7 @@ func TestCachedDenialSkipsOtherLimits(t *testing.T) {
 }
 
 func TestInvalidCallsGetSDKErrors(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t, tokenPolicy, hosts{"up": usageUpstream(1, 1)})
 		for _, c := range []struct {
 			path, body string
@@ -357,7 +355,7 @@ routes:
 
 // A slot is freed when its request ends or its client disconnects.
 func TestConcurrency(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		release := make(chan struct{})
 		r := newFixture(t, twoSlotPolicy, hosts{"up": http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
 			select {
@@ -397,7 +395,7 @@ func TestConcurrency(t *testing.T) {
 }
 
 func TestSlotsExpireAfterGatewayCrash(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, "a", "b")
 		blocks := hosts{"up": http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() })}
 		dying, other := newFixtureAt(t, c.Node("a"), twoSlotPolicy, blocks), newFixtureAt(t, c.Node("b"),

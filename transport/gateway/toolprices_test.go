@@ -4,8 +4,7 @@ import (
 	"net/http"
 	"strings"
 	"testing"
-
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
+	"testing/synctest"
 )
 
 func TestToolWithoutPriceIsRejected(t *testing.T) {
@@ -21,7 +20,7 @@ painter: {input: 30, output: 30, images: 0}
 		responses         = "/v1/responses"
 	)
 	call := func(model, fields string) string { return `{"model":"` + model + `","max_tokens":9,` + fields + "}" }
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		b := newBudgetCluster(t, prices, "100")
 		for _, c := range []struct{ path, body, want string }{
 			{responses, call("plain", search), noSearch},
@@ -74,7 +73,7 @@ own: {input: 1, output: 1, searches: 0.01}
 bare: {input: 1, output: 1}
 gpt-image-1: {input: 40, output: 40, images: 0}
 `
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t, pricesSection(t, prices)+`
 limits:
   budget: {unit: usd, limit: quota 100 per day}

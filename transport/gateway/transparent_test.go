@@ -15,8 +15,6 @@ import (
 	"time"
 
 	"github.com/google/go-cmp/cmp"
-
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 // A transcript is what a client sees of an exchange, including what the upstream saw of its request.
@@ -66,7 +64,7 @@ func record(t *testing.T, c *http.Client, req *http.Request) transcript {
 
 func TestProxiedExchangesEqualDirectOnes(t *testing.T) {
 	for _, scheme := range []string{"http", "h2c"} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			r := newFixture(t, "routes: {api: {upstreams: "+scheme+"://up}}", hosts{"up": http.HandlerFunc(mirror)})
 			direct := &fixture{t: t, dial: serve(t, &http.Server{Handler: http.HandlerFunc(mirror), Protocols: plainProtocols()})}
 			proxied, unproxied := r.client, &http.Client{Transport: &http.Transport{DialContext: direct.dial, DisableCompression: true}}
@@ -120,7 +118,7 @@ func TestEarlyRejectionDoesNotWaitForUpload(t *testing.T) {
 func TestStopClosesWebSockets(t *testing.T) {
 	const clientFrame, serverFrame, goingAway = "\x81\x82\x00\x00\x00\x00hi", "\x81\x02ho", "\x88\x02\x03\xe9"
 	for _, echoesClose := range []bool{true, false} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			received := make([]byte, len(clientFrame)+8)
 			r := newFixture(t, "routes: {api: {upstreams: http://up}}", hosts{"up": upgradeUpstream(t, func(c io.ReadWriter) {
 				_, _ = io.WriteString(c, serverFrame[:3])

@@ -7,9 +7,8 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
-
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 // An upstream failure or shutdown charges the received part. A client disconnect charges the
@@ -29,7 +28,7 @@ func TestTokensOfTruncatedResponses(t *testing.T) {
 		"the gateway stops before it comes": {false, false, true, 1, 20},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				r := newFixture(t, tokenPolicy, hosts{"up": http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 					_, _ = io.Copy(io.Discard, r.Body)
 					if c.begins {

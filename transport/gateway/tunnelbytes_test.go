@@ -11,12 +11,12 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/gateway"
 )
 
@@ -93,7 +93,7 @@ func (l *spyingLimiter) spent(t *testing.T) int {
 func TestByteQuotaClosesWebSocket(t *testing.T) {
 	for _, kind := range []string{"http", "openai", "mcp"} {
 		for _, c := range []struct{ up, down, want int }{{0, 900, 9900}, {0, 3000, 9000}, {0, 20_000, 0}, {500, 0, 10_000}} {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				var received atomic.Int64
 				var spy spyingLimiter
 				r := newFixture(t, bytePolicy(kind, "quota 10000"), hosts{"up": upgradeUpstream(t, func(conn io.ReadWriter) {
@@ -129,7 +129,7 @@ func TestByteQuotaClosesWebSocket(t *testing.T) {
 }
 
 func TestTunnelsShareByteQuota(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var spy spyingLimiter
 		r := newFixture(t, bytePolicy("http", "quota 100000"), hosts{"up": upgradeUpstream(t, func(c io.ReadWriter) {
 			for err := error(nil); err == nil; _, err = c.Write(make([]byte, 100)) {
@@ -176,7 +176,7 @@ func echoTunnel(t *testing.T) hosts {
 
 func TestByteRatePacesTunnel(t *testing.T) {
 	for _, limit := range []string{"10000/s", "window 10000 per 1s", "sliding 10000 per 1s"} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			conn, began := newFixture(t, bytePolicy("http", limit), echoTunnel(t)).openTunnel("websocket"), time.Now()
 			got := echo(conn, 100, 500, 0)
 			if took := time.Since(began); got != 50_000 || took < 8*time.Second || took > 11*time.Second {
@@ -188,7 +188,7 @@ func TestByteRatePacesTunnel(t *testing.T) {
 
 // Bytes are charged while the tunnel is open, without a check per frame. An idle one reserves nothing.
 func TestTunnelBytesAreChargedInBatches(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var spy spyingLimiter
 		r := newFixture(t, bytePolicy("http", "quota 100000000"), echoTunnel(t), spy.install)
 		conn := r.openTunnel("websocket")
@@ -207,7 +207,7 @@ func TestTunnelBytesAreChargedInBatches(t *testing.T) {
 
 func TestShadowByteLimitOnlyCountsTunnel(t *testing.T) {
 	for limit, charged := range map[string]int{"quota 1000": 1000, "quota 1000000": 100_000, "1000/h": -1} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			var spy spyingLimiter
 			r := newFixture(t, bytePolicy("http", limit+", shadow: true"), echoTunnel(t), spy.install)
 			conn, began := r.openTunnel("websocket"), time.Now()
@@ -236,7 +236,7 @@ func TestTunnelSurvivesLostHolder(t *testing.T) {
 		{"quota 10000000, on_lost: share", false, 30_000}, // a lifetime quota has no shares
 		{"30000/s, on_lost: share", true, 0},              // refilled
 	} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			c := startCluster(t, "a", "b", "c")
 			var spy spyingLimiter
 			r := newFixtureAt(t, c.Node("a"), bytePolicy("http", want.limit+", durability: sync"), echoTunnel(t), spy.install)
@@ -263,7 +263,7 @@ func TestTunnelSurvivesLostHolder(t *testing.T) {
 }
 
 func TestTunnelSurvivesFailover(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, "a", "b", "c")
 		text := bytePolicy("http", "quota 10000000, durability: sync, on_lost: deny")
 		var first, spy spyingLimiter
@@ -285,7 +285,7 @@ func TestTunnelSurvivesFailover(t *testing.T) {
 
 func TestUnrequestedUpgradeOpensNothing(t *testing.T) {
 	for _, offer := range []string{"", "h2c", "other"} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			closed := make(chan int64, 1)
 			up := upgradeUpstream(t, func(c io.ReadWriter) { n, _ := io.Copy(io.Discard, c); closed <- n })
 			r := newFixture(t, bytePolicy("http", "quota 1000"), hosts{"up": http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

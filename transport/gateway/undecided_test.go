@@ -10,11 +10,10 @@ import (
 	"strconv"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
-
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 const dailyLimits = `
@@ -28,7 +27,7 @@ routes:
 
 // The log distinguishes a timed-out check (undecided) from a lost quorum (degraded).
 func TestRejectionReasonIsLogged(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c, log := startCluster(t, "a", "b", "c"), &syncBuffer{}
 		r := newFixtureAt(t, c.Node("a"), dailyLimits, hosts{"up": http.HandlerFunc(hello)}, withAccessLog(log))
 		sendAll := func() {
@@ -59,7 +58,7 @@ func TestRejectionReasonIsLogged(t *testing.T) {
 
 // A shadow limit with a stalled holder neither delays a request for long nor marks it.
 func TestShadowLimitDoesNotWaitForSuccessor(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := startCluster(t, "a", "b", "c")
 		r := newFixtureAt(t, c.Node("a"), dailyLimits, hosts{"up": http.HandlerFunc(hello)})
 		c.Freeze("c")

@@ -8,10 +8,10 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/gateway"
 )
 
@@ -150,7 +150,7 @@ func usageJSON(in, out int) string { return fmt.Sprintf(`{"tokensIn":%d,"tokensO
 
 // The generic rules of package llm meter an unknown API correctly, across gateways.
 func TestUnknownAPIIsMetered(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		s := newScriptedCluster(t, "", "", "limits: [tokens]")
 
 		// Usage is found at any depth.
@@ -210,7 +210,7 @@ func TestUnknownAPIIsMetered(t *testing.T) {
 
 // An unknown POST reserves by body size and requested output, so concurrent calls cannot exceed a limit.
 func TestUnknownCallsReserve(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		s := newScriptedCluster(t, "", "small: {unit: llm_tokens, limit: quota 100}", "limits: [tokens, small]")
 		s.send("POST /oracle/v7/ponder", `{"riddle":"why"}`, chatUsage(90, 9))
 		for body, want := range map[string]int{`{}`: 200, `{"riddle":"why"}`: 429, `{"a":{"max_tokens":1}}`: 429} {

@@ -11,8 +11,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
-
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
+	"testing/synctest"
 )
 
 // This file tests that an unread request is not free: neither a body under an unusual method, nor
@@ -119,7 +118,7 @@ func TestNoCallRunsUncharged(t *testing.T) {
 		{"mcp", `key: identity.id, when: 'mcp.method == "tools/call"', limit: 1/h`, 1},
 		{"mcp", `when: 'mcp.tool == "a"', limit: deny`, 0},
 	} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			random := rand.New(rand.NewPCG(81, uint64(i)))
 			pick := func(from ...string) string { return from[random.IntN(len(from))] }
 			call, ordinary := modelCallOf("a"), smuggling{method: "POST", path: "/v1/completions", framing: "length"}
@@ -183,7 +182,7 @@ func TestTunnelsThatEvadeNothingOpen(t *testing.T) {
 		{"mcp", `key: mcp.tool, limit: 1/h, shadow: true`, "", "/v1", "websocket", [2]int{101, 101}},
 		{"mcp", `when: 'mcp.tool == "a" && identity.id == "bob"', limit: deny`, "", "/v1", "websocket", [2]int{101, 101}},
 	} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			r := newFixture(t, guardedPolicy(c.kind, c.limit, c.more), new(eagerUpstream).hosts(t))
 			s := smuggling{method: "GET", path: c.path, upgrade: c.upgrade, connection: "Upgrade"}
 			if got := [2]int{s.send(r, nil, "ann", ""), s.send(r, nil, "ann", "")}; got != c.want {
@@ -195,7 +194,7 @@ func TestTunnelsThatEvadeNothingOpen(t *testing.T) {
 
 // Requests that run no model work without tokens, and reach the upstream unchanged.
 func TestManagementBodiesAreFree(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t, guardedPolicy("openai", `unit: llm_tokens, limit: quota 1000`, "llm: {unknown_paths: deny}"), hosts{"up": echoWithUsage()})
 		send := func(s smuggling, body string, want int) {
 			t.Helper()
@@ -231,7 +230,7 @@ func TestManagementBodiesAreFree(t *testing.T) {
 
 // Without a body, only the transport's stream, the end of a session and OAuth metadata are free.
 func TestOnlyMCPTransportIsFree(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t, guardedPolicy("mcp", `key: identity.id, limit: 1/h`, ""), new(eagerUpstream).hosts(t))
 		for request, want := range map[string]int{
 			"GET /v1": 200, "GET /v1/": 200, "DELETE /v1": 200, "GET /v1/github/mcp": 200, "DELETE /v1/github/mcp": 200, "GET /v1/sse": 200,
@@ -254,7 +253,7 @@ func TestOnlyMCPTransportIsFree(t *testing.T) {
 }
 
 func TestSessionStreamBelowRouteHoldsNoSlot(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t, guardedPolicy("mcp", `unit: concurrency, limit: 1`, ""), hosts{"up": http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			echoAsEvent(w, r)
 			if r.Method == http.MethodGet {

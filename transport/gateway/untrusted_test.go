@@ -6,8 +6,7 @@ import (
 	"net/http/httptest"
 	"strings"
 	"testing"
-
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
+	"testing/synctest"
 )
 
 // X-Forwarded-For from a private address that is not trusted is logged once, if a limit uses the client's address.
@@ -23,7 +22,7 @@ func TestUntrustedProxyIsLogged(t *testing.T) {
 		{"client.ip", "198.51.100.1:1", "192.0.2.7", 0},
 		{"path", "10.0.0.2:1", "192.0.2.7", 0},
 	} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			text := fmt.Sprintf("trusted_proxies: [10.0.0.1]\nlimits: {l: {key: %s, limit: 9/s}}\nroutes: {r: {upstreams: 'http://up', limits: [l]}}", c.key)
 			r := newFixture(t, text, hosts{"up": http.NotFoundHandler()})
 			for range 2 {

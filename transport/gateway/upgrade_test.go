@@ -7,9 +7,8 @@ import (
 	"net/http/httputil"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
-
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 // upgradeUpstream passes upgraded connections to handle, then closes them.
@@ -36,7 +35,7 @@ func upgradeUpstream(t *testing.T, handle func(c io.ReadWriter)) http.Handler {
 
 // An upgraded connection transfers data in both directions, without time limits.
 func TestUpgrade(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		log := &syncBuffer{}
 		r := newFixture(t, threeLimitPolicy, hosts{"up": upgradeUpstream(t, func(c io.ReadWriter) {
 			in := bufio.NewReader(c)
@@ -83,7 +82,7 @@ func TestUpgrade(t *testing.T) {
 }
 
 func TestUpgradeCountsBytes(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t, byteLimitPolicy, hosts{"up": upgradeUpstream(t, func(c io.ReadWriter) { _, _ = io.CopyN(c, c, 200) })})
 		res, err := r.client.Do(r.request("GET", "/", "", "Connection", "Upgrade", "Upgrade", "websocket"))
 		if err != nil {
@@ -109,7 +108,7 @@ func TestUpgradeCountsBytes(t *testing.T) {
 
 // A slot is free once the upstream has closed a WebSocket, even if the client keeps its side open.
 func TestSlotOfWebSocket(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t, twoSlotPolicy, hosts{"up": upgradeUpstream(t, func(c io.ReadWriter) { _, _ = io.WriteString(c, "bye") })})
 		for range 2 { // as many as there are slots
 			res, err := r.client.Do(r.request("GET", "/", "", "Connection", "Upgrade", "Upgrade", "websocket"))

@@ -7,10 +7,10 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket/testtier"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 const uploadPolicy = `
@@ -73,7 +73,7 @@ func TestSlowUpload(t *testing.T) {
 		for _, path := range []string{"/", "/two", "/v1/chat/completions"} {
 			for _, version := range []int{1, 2} {
 				t.Run(fmt.Sprintf("%s%s/%d", c.name, path, version), func(t *testing.T) {
-					bubble.Test(t, func(t *testing.T) {
+					synctest.Test(t, func(t *testing.T) {
 						r := newFixture(t, uploadPolicy, hosts{
 							"up": http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { _, _ = io.Copy(io.Discard, r.Body) }),
 						})
@@ -110,7 +110,7 @@ func TestSlowUpload(t *testing.T) {
 
 func TestUpstreamReadsSlowly(t *testing.T) {
 	for _, version := range []int{1, 2} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			size := 1 << 20
 			r := newFixture(t, uploadPolicy, hosts{"up": http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 				for range 3 {
@@ -137,7 +137,7 @@ func TestUpstreamReadsSlowly(t *testing.T) {
 }
 
 func TestBidirectionalStreamWithPauses(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t, uploadPolicy, hosts{"up": http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			if r.ProtoMajor != 2 || r.Header.Get("Te") != "trailers" {
 				t.Errorf("upstream is called over %s with TE %q, want HTTP/2 and trailers", r.Proto, r.Header.Get("Te"))
@@ -183,7 +183,7 @@ func TestBidirectionalStreamWithPauses(t *testing.T) {
 
 func TestEarlyResponseOutlastsReadTimeout(t *testing.T) {
 	for _, version := range []int{1, 2} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			r := newFixture(t, uploadPolicy, hosts{"up": http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 				control := http.NewResponseController(w)
 				_ = control.EnableFullDuplex() // without this the server would read the whole body first
@@ -211,7 +211,7 @@ func TestEarlyResponseOutlastsReadTimeout(t *testing.T) {
 }
 
 func TestMalformedUploadIsClientError(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t, uploadPolicy,
 			hosts{"up": http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { _, _ = io.Copy(io.Discard, r.Body) })})
 		for _, path := range []string{"/", "/two", "/v1/chat/completions"} {

@@ -8,11 +8,11 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/cluster"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/gateway"
 )
 
@@ -35,7 +35,7 @@ func keyPolicy(t *testing.T, fields, key string) *policy.Policy {
 
 // The key replaces the client's credential in the provider's header, except in preflights.
 func TestUpstreamKeyFromVariable(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t, "routes: {r: {upstreams: 'http://up'}}", hosts{"up": http.HandlerFunc(echoCredentials)})
 		for _, c := range []struct{ fields, key, want string }{
 			{"upstream_key: {env: KEY}", "sk-1\n", "Authorization: Bearer sk-1;"},
@@ -58,7 +58,7 @@ func TestUpstreamKeyFromVariable(t *testing.T) {
 }
 
 func TestPreflightGetsNoAccountKey(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		seen := make(chan string, 2)
 		r := newFixture(t, "routes: {r: {upstreams: 'http://up'}}", hosts{"up": http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) {
 			seen <- r.Method + " " + r.Header.Get("Authorization")
@@ -81,7 +81,7 @@ func TestPreflightGetsNoAccountKey(t *testing.T) {
 
 // An invalid or missing file keeps the previous key. Each change is logged once, without the key.
 func TestUpstreamKeyRotation(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		path := filepath.Join(t.TempDir(), "key")
 		write := func(text string) error { return os.WriteFile(path, []byte(text), 0o600) }
 		if err := write("sk-1\n"); err != nil {

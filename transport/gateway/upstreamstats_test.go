@@ -4,13 +4,12 @@ import (
 	"fmt"
 	"net/http"
 	"testing"
+	"testing/synctest"
 	"time"
-
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 func TestUpstreamCountersSurviveReload(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		const spare = `{name: spare, url: "http://up", priority: 2}`
 		f := newFixture(t, `routes: {r: {upstreams: ["http://gone", `+spare+`]}}`, hosts{"up": http.NotFoundHandler()})
 		expect := func(expected string) {

@@ -7,12 +7,12 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/noriahq/noria/bucket/keyparts"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/admit"
 	"github.com/noriahq/noria/transport/callers"
 	"github.com/noriahq/noria/transport/gateway"
@@ -68,7 +68,7 @@ func (r *fixture) statuses(n int, path string, headers ...string) string {
 
 // An over-limit caller sees its own and its organization's buckets, and nobody else's.
 func TestOwnUsage(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r, service := newUsageFixture(t)
 		cat := []string{"X-User", "cat", "X-Org", "acme"}
 		grant := callers.Change{
@@ -115,7 +115,7 @@ func TestOwnUsage(t *testing.T) {
 
 // Denied callers can still read their usage, at a limited rate.
 func TestOwnUsageIsBounded(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r, service := newUsageFixture(t)
 		for _, user := range []string{"u", "v", "w", "x"} {
 			r.statuses(1, "/web", "X-User", user)
@@ -145,7 +145,7 @@ func TestOwnUsageIsBounded(t *testing.T) {
 // Without the ledger (replicated API keys and overrides), a node cannot verify keys and does not
 // charge the address.
 func TestOwnUsageWithoutLedger(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r, _ := newUsageFixture(t)
 		r.statuses(4, "/web", "X-Api-Key", "guess") // uses up the limit of the address
 		r.node.Ledger().SetLoading(true)
@@ -159,7 +159,7 @@ func TestOwnUsageWithoutLedger(t *testing.T) {
 
 // With an untrusted ledger, known and unknown keys get 503, which is not held against their address.
 func TestOwnUsageWithUntrustedLedger(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r, _ := newUsageFixture(t)
 		r.statuses(4, "/web", "X-Api-Key", "guess") // uses up the limit of the address
 		r.node.Ledger().SetDistrust(errors.New("no quorum"))
@@ -173,7 +173,7 @@ func TestOwnUsageWithUntrustedLedger(t *testing.T) {
 
 // Failed credentials are limited by address, and lock out no valid key there.
 func TestOwnUsageCountsFailedCredentialsSeparately(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r, service := newUsageFixture(t)
 		if res, _ := r.do("GET", usagePath, ""); res.StatusCode != http.StatusUnauthorized || res.Header.Get("WWW-Authenticate") == "" {
 			t.Errorf("without credentials: %d %v", res.StatusCode, res.Header)
@@ -199,7 +199,7 @@ func TestOwnUsageCountsFailedCredentialsSeparately(t *testing.T) {
 
 // Scripts may read the usage if a route allows their origin. A gateway without a Service forwards the path.
 func TestOwnUsageInBrowsers(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r, _ := newUsageFixture(t)
 		for origin, want := range map[string]string{"https://app.example": "https://app.example", "https://other.example": ""} {
 			for method, status := range map[string]int{"OPTIONS": 204, "GET": 200, "POST": 405} {
@@ -218,7 +218,7 @@ func TestOwnUsageInBrowsers(t *testing.T) {
 }
 
 func TestBlockCoversFreeCalls(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var service *callers.Service
 		r := newFixture(t, `
 limits: {tokens: {unit: llm_tokens, key: client.ip, limit: quota 100}}

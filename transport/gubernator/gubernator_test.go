@@ -8,6 +8,7 @@ import (
 	"net/http/httptest"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"google.golang.org/grpc/codes"
@@ -16,7 +17,6 @@ import (
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/api"
 	"github.com/noriahq/noria/transport/gubernator"
 	pb "github.com/noriahq/noria/transport/gubernatorpb"
@@ -26,7 +26,7 @@ import (
 // inBubble runs test in a synctest bubble, with a client of node a.
 func inBubble(t *testing.T, names string, test func(t *testing.T, client pb.V1Client)) {
 	t.Helper()
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		smallRing := func(c *cluster.Config) { c.Ring.Partitions, c.Ring.VirtualNodes = 64, 16 }
 		c := clustertest.StartWith(t, clustertest.Setup{Config: smallRing}, strings.Fields(names)...)
 		s := api.NewGRPC(c.Node("a"), api.Config{})
@@ -334,7 +334,7 @@ func TestManyRequests(t *testing.T) {
 }
 
 func TestLockedEverywhere(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a", "b", "c")
 		check := func(node string, hits int64) *pb.RateLimitResp {
 			s := gubernator.New(c.Node(node), nil, slog.New(slog.DiscardHandler))
@@ -373,7 +373,7 @@ func TestHealth(t *testing.T) {
 }
 
 func TestJSON(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a")
 		h := gubernator.New(c.Node("a"), nil, slog.New(slog.DiscardHandler))
 		now := time.Now().UnixMilli()
@@ -429,7 +429,7 @@ func spaceless(s string) string { return strings.Join(strings.Fields(s), "") }
 
 // A blocked key is over its limit until the block ends, with or without hits.
 func TestBlockedKey(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		n := clustertest.Start(t, "a").Node("a")
 		r := bucket.Request{Key: "gubernator/token/5:loginalice", Limit: bucket.Limit{Window: bucket.Fixed, Burst: 5, Per: time.Minute}}
 		if err := n.Block(t.Context(), r, time.Hour); err != nil {

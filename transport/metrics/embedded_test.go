@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -19,7 +20,6 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/testtier"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/metrics"
 	"github.com/noriahq/noria/transport/middleware"
 	"github.com/noriahq/noria/transport/middleware/rules"
@@ -172,7 +172,7 @@ func TestShadowDenialsAreCountedOnce(t *testing.T) {
 		"rule":                         {ofRule, byName},
 		"policy with a limiter's name": {ofNamedPolicy, byName},
 	} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			f, registry, got := noriatest.Start(t), prometheus.NewRegistry(), map[string]float64{}
 			registry.MustRegister(metrics.OfFleet(f))
 			f.OnDecision(func(_ string, _ noria.Limit, d noria.Decision, _ time.Duration) {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"google.golang.org/genproto/googleapis/rpc/errdetails"
@@ -16,7 +17,6 @@ import (
 
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/internal/grpctest"
 	"github.com/noriahq/noria/transport/middleware"
 )
@@ -66,7 +66,7 @@ func wantDenied(t *testing.T, err error, limit string, retry time.Duration) {
 }
 
 func TestGRPCServer(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a", "b")
 		perMethod, all := parse(t, "2/h"), parse(t, "quota 4")
 		fail := error(nil)
@@ -121,7 +121,7 @@ func TestGRPCServer(t *testing.T) {
 }
 
 func TestGRPCClientWaitsOrFailsFast(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a", "b")
 		one := parse(t, "1/s")
 		_, client := interceptors(t, middleware.Config{Checker: c.Node("b")}, func(context.Context, string) ([]middleware.Met, error) {

@@ -20,7 +20,6 @@ import (
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/limiter"
 	"github.com/noriahq/noria/transport/middleware"
 )
@@ -88,7 +87,7 @@ func wantRejection(t *testing.T, w *httptest.ResponseRecorder, status int, kind 
 }
 
 func TestHTTPChargesLimitsAtomically(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		perKey, all := parse(t, "2/h"), parse(t, "quota 5")
 		do := roundRobin(t, clustertest.Start(t, "a", "b", "c"), middleware.Config{}, func(r *http.Request) ([]middleware.Met, error) {
 			return []middleware.Met{
@@ -132,7 +131,7 @@ func TestHTTPChargesLimitsAtomically(t *testing.T) {
 
 // Covers HTTPLimits errors, shadow limits and costs above the burst.
 func TestHTTPLimits(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		one := parse(t, "quota 1")
 		var met []middleware.Met
 		var err error
@@ -180,7 +179,7 @@ func TestHTTPLimits(t *testing.T) {
 }
 
 func TestHTTPQueue(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		queue := parse(t, "1/s burst 1 queue 100")
 		c := clustertest.Start(t, "a")
 		do := roundRobin(t, c, middleware.Config{MaxHold: 2500 * time.Millisecond}, func(*http.Request) ([]middleware.Met, error) {
@@ -204,7 +203,7 @@ func TestHTTPQueue(t *testing.T) {
 
 // FailOpen applies if no node can decide, and OnLost if only the holder is lost.
 func TestHTTPFailureModes(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a", "b", "c")
 		key := middleware.Key("all", "x")
 		for i := 0; c.Holder(key) != "c"; i++ {
@@ -260,7 +259,7 @@ func (u *upstream) RoundTrip(r *http.Request) (*http.Response, error) {
 }
 
 func TestRoundTripper(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a", "b")
 		up := &upstream{start: time.Now()}
 		one, half := parse(t, "1/s"), parse(t, "1/2s")

@@ -9,11 +9,11 @@ import (
 	"net/http/httptest"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/limiter"
 	"github.com/noriahq/noria/transport/middleware"
 	"github.com/noriahq/noria/transport/noria"
@@ -104,7 +104,7 @@ func TestKeyFuncsRejectBadArguments(t *testing.T) {
 
 // Instances share the limit of an address, and a Limiter of the same name resets it.
 func TestLimitIsSharedAndReset(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		nodes := noriatest.StartN(t, 2)
 		hourly := func(f *noria.Fleet, name string, key middleware.KeyFunc) http.Handler {
 			limit, err := middleware.HTTP(middleware.Config{Checker: f}, middleware.PerKey(name, bucket.MustParseLimit("1/h"), key))

@@ -9,10 +9,10 @@ import (
 	"os"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/middleware"
 )
 
@@ -27,7 +27,7 @@ func (notifyingWriter) CloseNotify() <-chan bool { return nil }
 func TestByStatusIsInvisible(t *testing.T) {
 	uploads := t.TempDir()
 	t.Setenv("TMPDIR", uploads)
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		limit, _ := middleware.HTTP(middleware.Config{Checker: clustertest.Start(t, "a").Node("a")}, oneFailure("login"))
 		router := http.NewServeMux()
 		router.HandleFunc("POST /files/{name}", func(w http.ResponseWriter, r *http.Request) {
@@ -54,7 +54,7 @@ func TestByStatusIsInvisible(t *testing.T) {
 }
 
 func TestByStatusWarnsIfPageClears(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var log strings.Builder
 		c := middleware.Config{Checker: clustertest.Start(t, "a").Node("a"), Log: slog.New(slog.NewTextHandler(&log, nil))}
 		limit, _ := middleware.HTTP(c, oneFailure("login"))

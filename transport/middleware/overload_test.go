@@ -7,6 +7,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"google.golang.org/grpc"
@@ -14,7 +15,6 @@ import (
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/limiter"
 	"github.com/noriahq/noria/transport/middleware"
 )
@@ -40,7 +40,7 @@ func TestOverloadedQueueServesItsRate(t *testing.T) {
 	testtier.Slow(t)
 	for _, entry := range []string{"Node.Wait", "Limiter.Wait", "client", "server", "short queue", "two holders", "sync"} {
 		t.Run(entry, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				c := clustertest.Start(t, "a", "b", "c")
 				c.Net.SetLatency(10 * time.Millisecond)
 				admit := queueEntry(t, c, entry)

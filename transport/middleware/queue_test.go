@@ -9,13 +9,13 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/middleware"
 )
 
@@ -50,7 +50,7 @@ func outcome(h http.Handler) string {
 
 // A queue keeps its order and length across nodes, and with any Checker.
 func TestQueueOrderAndLength(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a", "b", "c")
 		c.Net.SetLatency(time.Millisecond)
 		for name, checkers := range map[string][]middleware.Checker{
@@ -79,7 +79,7 @@ func TestQueueOrderAndLength(t *testing.T) {
 
 // A cached denial by a queued limit hides neither a spent quota nor one with room.
 func TestQueueBehindCachedDenial(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a", "b")
 		pace := middleware.Met{Request: bucket.Request{Key: c.KeyAt("b", "k"), Limit: parse(t, "1/s burst 1 queue 9"), Cost: 1}}
 		small := limitedBy(t, c.Node("a"), pace, middleware.One("small", parse(t, "quota 1"), ""))
@@ -103,7 +103,7 @@ func TestQueueBehindCachedDenial(t *testing.T) {
 
 // A queue serves its rate even if its first waiter is always about to disconnect.
 func TestQueueOfImpatientClients(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		h := limitedBy(t, clustertest.Start(t, "a").Node("a"), middleware.One("pace", parse(t, "5/s burst 1 queue 99"), ""))
 		var admitted atomic.Int64
 		var all sync.WaitGroup
@@ -128,7 +128,7 @@ func TestQueueOfImpatientClients(t *testing.T) {
 
 // All waiters are served, at the limit's pace, when the holder of their queue is lost. Their order may change.
 func TestQueueSurvivesFailover(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a", "b", "c")
 		h := limitedBy(t, c.Node("a"),
 			middleware.Met{Request: bucket.Request{Key: c.KeyAt("b", "k"), Limit: parse(t, "1/s burst 1 queue 9"), Cost: 1}})

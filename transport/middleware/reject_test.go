@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"google.golang.org/grpc/codes"
@@ -14,7 +15,6 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/middleware"
 )
 
@@ -22,7 +22,7 @@ import (
 // wait in a queue.
 
 func TestCustomRejectionHandler(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		hourly, turns := parse(t, "2/h"), parse(t, "1/h queue 5")
 		broken := errors.New("no database")
 		config := middleware.Config{MaxHold: time.Second, Refuse: func(w http.ResponseWriter, _ *http.Request, why middleware.Refusal) {

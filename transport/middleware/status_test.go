@@ -11,13 +11,13 @@ import (
 	"net/http/httptest"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"google.golang.org/grpc"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/middleware"
 )
 
@@ -36,7 +36,7 @@ func oneFailure(name string) middleware.HTTPLimits {
 // A request whose status the middleware cannot see counts, and never passes for a success.
 func TestByStatusInFramework(t *testing.T) {
 	hijack := func(w http.ResponseWriter, _ *http.Request) { w.(http.Hijacker).Hijack() }
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		n := clustertest.Start(t, "a").Node("a")
 		for name, c := range map[string]struct {
 			handler          http.HandlerFunc

@@ -6,16 +6,16 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/noria"
 )
 
 func TestStartRejectsSynctestBubble(t *testing.T) {
 	testtier.Realtime(t)
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		_, err := noria.Start(t.Context(), noria.Config{Listen: "127.0.0.1:0"})
 		if !errors.Is(err, cluster.ErrConfig) || !strings.Contains(err.Error(), "noriatest.Start") {
 			t.Errorf("Start = %v, want ErrConfig and a hint at noriatest.Start", err)

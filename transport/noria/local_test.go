@@ -7,11 +7,11 @@ import (
 	"os/signal"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 // Without a node, several limits are charged atomically, and tokens can be returned.
@@ -44,7 +44,7 @@ func TestLocalChecks(t *testing.T) {
 
 // Failures, bans and blocks from before a join apply to the cluster, and bans outlast the node.
 func TestLocalBans(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		const limit = "sliding 2 per 1m ban 1h"
 		ctx, log := t.Context(), slog.New(slog.DiscardHandler)
 		before, after := newFleet(log), newFleet(log)
@@ -86,7 +86,7 @@ func TestLocalBans(t *testing.T) {
 }
 
 func TestErrorLogIsRateLimited(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var out strings.Builder
 		e := errorLog{log: slog.New(slog.NewTextHandler(&out, nil))}
 		for _, err := range []error{bucket.ErrBansFull, context.Canceled, bucket.ErrBansFull} {

@@ -6,17 +6,17 @@ import (
 	"net/http/httptest"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/noria/noriatest"
 )
 
 // The guide's login stops an address that tries one password on many accounts, even if it also logs in
 // to its own. Only checked passwords that are wrong count, and only against that address.
 func TestGuideLoginStopsSpraying(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		handler := routes(noriatest.Start(t))
 		login := func(address, user, password string) int {
 			w, r := httptest.NewRecorder(), httptest.NewRequest(http.MethodPost, "/login", strings.NewReader("username="+user+"&password="+password))

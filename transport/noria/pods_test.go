@@ -10,10 +10,10 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/noria"
 )
 
@@ -27,7 +27,7 @@ type pods struct {
 
 func withPods(t *testing.T, test func(p *pods)) {
 	t.Helper()
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		t.Cleanup(func() { time.Sleep(2 * time.Minute) }) // for the last probes of memberlist
 		p := &pods{T: t, net: clustertest.NewNet(1), file: filepath.Join(t.TempDir(), "pods")}
 		p.net.SetLatency(time.Millisecond)

@@ -3,15 +3,15 @@ package noria_test
 import (
 	"context"
 	"testing"
+	"testing/synctest"
 	"time"
 
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/noria/noriatest"
 )
 
 // Allow takes no turn after its deadline, with a node or without one.
 func TestAllowTakesNoLateTurn(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := noriatest.Start(t)
 		l := f.NamedLimiter("pace", "1/s burst 1 queue 50")
 		check := func(state string) {

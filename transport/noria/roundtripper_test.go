@@ -9,9 +9,9 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/noria"
 	"github.com/noriahq/noria/transport/noria/noriatest"
 )
@@ -37,7 +37,7 @@ func exchange(t *testing.T, s *noria.Scheduler, status int, header http.Header) 
 // 24 reports of Retry-After: 5 pause every process for 5 s, including one that saw no 429.
 func TestRoundTripperBacksOffTogether(t *testing.T) {
 	for _, learn := range []string{"", "requests"} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			var all []*noria.Scheduler
 			for _, f := range noriatest.StartN(t, 3) {
 				all = append(all, newScheduler(t, f, "100/s", learn))
@@ -68,7 +68,7 @@ func TestRoundTripperLearns(t *testing.T) {
 		learn, reported string
 		took            time.Duration
 	}{{"requests", "5", 4 * time.Second}, {"", "5", time.Second}, {"requests", "500", time.Second}} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			fleets := noriatest.StartN(t, 2)
 			here, there := newScheduler(t, fleets[0], "20/s burst 1", c.learn), newScheduler(t, fleets[1], "20/s burst 1", c.learn)
 			exchange(t, here, http.StatusOK, http.Header{"X-Ratelimit-Limit-Requests": {c.reported}})
@@ -85,7 +85,7 @@ func TestRoundTripperLearns(t *testing.T) {
 
 // A response holds its slot until it ends, however it ends.
 func TestRoundTripperReleasesSlots(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		s := newScheduler(t, noriatest.Start(t), "concurrency 1", "")
 		for _, end := range []string{"read", "close", "cancel", "upgrade", "error"} {
 			call := noria.Call{Key: end}

@@ -8,10 +8,10 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/limiter"
 	"github.com/noriahq/noria/cluster/schedule"
 	"github.com/noriahq/noria/transport"
@@ -45,7 +45,7 @@ func expectTurn(t *testing.T, s *noria.Scheduler, call noria.Call, served bool) 
 
 // Tenants in different processes share slots by weight, and a low priority call waits for both.
 func TestSchedulerWeights(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		fleets := noriatest.StartN(t, 2)
 		ctx, cancel := context.WithCancel(t.Context())
 		var workers sync.WaitGroup
@@ -85,7 +85,7 @@ func TestSchedulerWeights(t *testing.T) {
 
 // A slot is held beyond Keep and the context's end, and is released after a panic. The same holds without a node.
 func TestSchedulerKeepsSlots(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		for _, f := range []*noria.Fleet{localOnlyFleet(t), noriatest.Start(t)} {
 			s := newScheduler(t, f, "concurrency 1", "")
 			func() {
@@ -110,7 +110,7 @@ func TestSchedulerKeepsSlots(t *testing.T) {
 
 // Losing a slot ends the work. Losing a token reservation does not.
 func TestSchedulerSlotLost(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := noriatest.Start(t)
 		for limit, expected := range map[string]error{"concurrency 1": noria.ErrSlotLost, "1/h": nil} {
 			err := newScheduler(t, f, limit, "").Run(t.Context(), noria.Call{Key: limit}, func(ctx context.Context, _ *noria.Turn) error {
@@ -126,7 +126,7 @@ func TestSchedulerSlotLost(t *testing.T) {
 }
 
 func TestSchedulerChargesUsage(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		s := noriatest.Start(t).NamedScheduler("api", "100/h")
 		for key, c := range map[string]struct{ cost, used, left int64 }{
 			"less": {80, 10, 90}, "more": {10, 70, 30}, "negative": {10, -5, 100}, "above the burst": {500, 40, 60},
@@ -147,7 +147,7 @@ func TestSchedulerChargesUsage(t *testing.T) {
 
 // Calls that wait during Close, and later ones, are served at the limit's rate.
 func TestSchedulerOutlivesNode(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := noriatest.Start(t)
 		s := f.NamedScheduler("api", "1/5s")
 		began, checks := time.Now(), 0

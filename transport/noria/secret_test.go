@@ -9,12 +9,12 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 const oldSecret, newSecret = "0123456789abcdef0123456789abcdef", "fedcba9876543210fedcba9876543210"
@@ -82,7 +82,7 @@ func (r *secretRollout) spendRest() {
 // Turning a secret on and rotating it neither loses spend nor rejects a request.
 func TestSecretRollout(t *testing.T) {
 	testtier.Slow(t)
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := newSecretRollout(t, Config{})
 		for _, step := range []Config{
 			{Secret: oldSecret, SecretMode: "accept"},
@@ -117,7 +117,7 @@ func TestSecretMismatch(t *testing.T) {
 		"early removal":  {Config{Secret: oldSecret + " " + newSecret}, Config{Secret: newSecret}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				r, errs := newSecretRollout(t, c.fleet), make(chan error, 3)
 				c.joiner.StartWait = 10 * time.Second
 				for range cap(errs) {
@@ -158,7 +158,7 @@ func TestLoneNodeReportsSecretMismatch(t *testing.T) {
 		own, other string
 		nodes      int
 	}{{"", oldSecret, 1}, {newSecret, oldSecret, 1}, {oldSecret, "", 1}, {"", oldSecret, 2}} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			t.Cleanup(func() { time.Sleep(time.Minute) })
 			r := &secretRollout{t: t, network: clustertest.NewNet(1)}
 			for range c.nodes {
@@ -185,7 +185,7 @@ func TestLoneNodeReportsSecretMismatch(t *testing.T) {
 
 // The status explains how to proceed without the seeds.
 func TestStatusWithSeedsDown(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		t.Cleanup(func() { time.Sleep(time.Minute) })
 		r := &secretRollout{t: t, network: clustertest.NewNet(1)}
 		f, _ := r.startNode(Config{Join: []string{r.network.Host() + ":7946"}})
@@ -196,7 +196,7 @@ func TestStatusWithSeedsDown(t *testing.T) {
 }
 
 func TestStartErrorKeepsCause(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		cause := errors.New("the flag --state is missing")
 		ctx, cancel := context.WithCancelCause(t.Context())
 		cancel(cause)

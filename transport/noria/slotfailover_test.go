@@ -4,12 +4,12 @@ import (
 	"context"
 	"errors"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/limiter"
 	"github.com/noriahq/noria/transport"
 )
@@ -26,7 +26,7 @@ func oneSlot(t *testing.T, n *cluster.Node) *Slots {
 
 // Run returns promptly if the holder fails, and the release reaches its successor.
 func TestSlotIsFreedAtSuccessor(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a", "b", "c")
 		slots, key := oneSlot(t, c.Node("a")), c.KeyAt("c", "job")
 		var ended time.Time
@@ -48,7 +48,7 @@ func TestSlotIsFreedAtSuccessor(t *testing.T) {
 
 // A timeout is not reported as all slots being taken.
 func TestSlotIsUndecided(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a", "b", "c")
 		slots, key := oneSlot(t, c.Node("a")), c.KeyAt("c", "job")
 		c.Freeze("c")

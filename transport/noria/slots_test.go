@@ -6,11 +6,11 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/testtier"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/limiter"
 	"github.com/noriahq/noria/transport/noria"
 )
@@ -58,7 +58,7 @@ func TestSlots(t *testing.T) {
 
 func TestSlotsAreRenewedBeyondKeep(t *testing.T) {
 	testtier.Realtime(t)
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		slots, err := localOnlyFleet(t).NewSlots(limiter.Config{Limit: bucket.MustParseLimit("concurrency 1"), Keep: time.Second})
 		if err != nil {
 			t.Fatal(err)

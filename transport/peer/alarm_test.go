@@ -8,7 +8,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/protocol"
 
 	"github.com/noriahq/noria/cluster/clock"
@@ -38,7 +37,7 @@ func TestLocalStallIsNotPeerSilence(t *testing.T) {
 		{"no stall", 0, 2 * slowWait, protocol.ErrPeerSilent},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				f, _ := newSlowPair(t, c.takes)
 				ahead := f.skipClock()
 				if a := sendControl(f.peer, time.Second); a.Err != nil {
@@ -56,7 +55,7 @@ func TestLocalStallIsNotPeerSilence(t *testing.T) {
 
 // A request made between a stall and the next alarm has a normal timeout.
 func TestStallBeforeAlarm(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f, _ := newSlowPair(t, 0)
 		ahead := f.skipClock()
 		if a := sendControl(f.peer, time.Second); a.Err != nil {
@@ -85,7 +84,7 @@ func TestStallExtensionIsBounded(t *testing.T) {
 	const stall = 30 * time.Millisecond
 	for name, talks := range map[string]time.Duration{"a silent peer": 0, "a peer that sends other responses": 3 * slowMaxWait} {
 		t.Run(name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				f, heartbeat := newSlowPair(t, time.Minute)
 				ahead := f.skipClock()
 				heartbeat(talks, func() {})
@@ -117,7 +116,7 @@ func TestStallDoesNotShortenRTT(t *testing.T) {
 		"the alarm runs after the response": 1, "the alarm runs before the response": checkInterval - 1,
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				f, _ := newSlowPair(t, checkInterval/2)
 				ahead := f.skipClock()
 				if a := sendControl(f.peer, slowWait); a.Err != nil { // keeps the alarm running
@@ -210,7 +209,7 @@ func TestClockReadRacingExpect(t *testing.T) {
 // A stall is skipped at every point of queuing a request.
 func TestStallWhileQueuing(t *testing.T) {
 	for readsBeforeStall := range int64(8) {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			f, _ := newSlowPair(t, checkInterval/2)
 			base := time.Now()
 			var reads, stallAfter atomic.Int64

@@ -7,12 +7,12 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/transport/peer"
 )
@@ -74,7 +74,7 @@ func TestClusterEnforcesLimitsExactly(t *testing.T) {
 	}
 	for _, size := range sizes {
 		t.Run(fmt.Sprint(size), func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				c := clustertest.StartWith(t, overGRPC, names(size)...)
 				for _, key := range []string{"a", "user:42"} {
 					if got := spendConcurrently(t, c, key, parseLimit(t, "quota 100"), 1000); got != 100 {
@@ -109,7 +109,7 @@ func spendConcurrently(t *testing.T, c *clustertest.Cluster, key string, l bucke
 }
 
 func TestClusterCheckAllRefundsOnDenial(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.StartWith(t, overGRPC, "a", "b", "c")
 		reqs := []bucket.Request{{Key: c.KeyAt("c", "scarce"), Limit: parseLimit(t, "quota 30"), Cost: 1}}
 		for _, at := range c.Names() {
@@ -143,7 +143,7 @@ func TestClusterCheckAllRefundsOnDenial(t *testing.T) {
 
 // A stalled holder costs PeerWait once; later checks degrade immediately.
 func TestClusterFrozenHolder(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.StartWith(t, overGRPC, "a", "b", "c")
 		r := bucket.Request{Key: c.KeyAt("b", "key"), Limit: parseLimit(t, "100/s"), Cost: 1, OnLost: bucket.Allow}
 		check := func() (bucket.Decision, time.Duration) {
@@ -183,7 +183,7 @@ func TestClusterFrozenHolder(t *testing.T) {
 }
 
 func TestClusterFailoverAndRejoin(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.StartWith(t, overGRPC, names(5)...)
 		key := c.KeyAt("n03", "key")
 		c.Kill("n03")
@@ -207,7 +207,7 @@ func TestClusterFailoverAndRejoin(t *testing.T) {
 // While some of a holder's sync checks wait for a failed heir, those for its other keys pass them.
 // The waiting ones are admitted after the failover, and all are charged once.
 func TestSyncChecksPassThoseOfFailedHeir(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.StartWith(t, overGRPC, "a", "b", "c")
 		time.Sleep(2 * time.Second) // for the replicas
 		n, byHeir := c.Node("a"), map[string]bucket.Request{}

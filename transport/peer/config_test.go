@@ -6,7 +6,6 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/protocol"
 )
 
@@ -54,7 +53,7 @@ func TestAdvertise(t *testing.T) {
 }
 
 func TestLifecycleCallsOutOfOrder(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		n := newNetwork()
 		tr := mustNew(t, Config{Listener: n.listen("b", 1024)})
 		if err := tr.Serve(t.Context(), helloOf("b"), allowAll{}); err == nil || !strings.Contains(err.Error(), "Listen was not called") {

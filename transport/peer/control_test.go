@@ -12,7 +12,6 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/google/go-cmp/cmp/cmpopts"
 
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
 )
@@ -38,7 +37,7 @@ func bodyOf(seed, n int) []byte { return bytes.Repeat(fmt.Appendf(nil, "%d,", se
 
 // Responses must not alias buffers that later messages reuse.
 func TestControlMessagesRoundTrip(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := newTestPair(t, Config{}, echo)
 		var sent []*protocol.Ask
 		for _, n := range []int{1, 127, 128, 5000, protocol.MaxBody, protocol.MaxBody, protocol.MaxBody, protocol.MaxBody, protocol.MaxBody, 7} {
@@ -65,7 +64,7 @@ func TestControlMessagesRoundTrip(t *testing.T) {
 }
 
 func TestInvalidResponseBodyKeepsStreamOpen(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := newTestPair(t, Config{}, handler{respond: func(_ ring.Member, asks []protocol.Ask) {
 			asks[0].Answer.Body = make([]byte, protocol.MaxBody+1)
 		}})
@@ -82,7 +81,7 @@ func TestInvalidResponseBodyKeepsStreamOpen(t *testing.T) {
 }
 
 func TestChecksBypassBlockedControlQueue(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		stuck := make(chan struct{})
 		f := newTestPair(t, Config{MaxTold: 4 << 20}, handler{respond: func(_ ring.Member, asks []protocol.Ask) {
 			if asks[0].Op == protocol.OpTell {
@@ -144,7 +143,7 @@ func TestControlMessagesFailLikeChecks(t *testing.T) {
 		"closed": {func(f *testPair) { f.peer.Close() }, protocol.ErrPeerLost},
 		"shut":   {func(f *testPair) { f.a.Close() }, protocol.ErrPeerShutdown},
 	} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			f := newTestPair(t, Config{}, echo)
 			if _, err := f.forward(newControl([]byte("b"), time.Second)); err != nil {
 				t.Fatalf("control message: %v", err)

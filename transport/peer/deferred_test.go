@@ -13,7 +13,6 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
 	"github.com/noriahq/noria/transport/peerpb"
@@ -70,7 +69,7 @@ func TestDeferredRequestsDoNotBlockTheirLane(t *testing.T) {
 		"checks":  {maxDeferredChecks / 512, 512},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				f := newTestPair(t, Config{}, deferrer{})
 				<-f.sendKey("k", 1).Finished()
 				for range 2 {
@@ -99,7 +98,7 @@ func TestDeferredRequestsDoNotBlockTheirLane(t *testing.T) {
 
 // A deferred request times out like any other, and its late response does not break the stream.
 func TestDeferredRequestExpires(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := newTestPair(t, Config{}, deferrer{})
 		began, a := time.Now(), f.sendKey("wait 7", 1)
 		<-f.sendKey("k", 1).Finished()
@@ -115,7 +114,7 @@ func TestDeferredRequestExpires(t *testing.T) {
 
 // Neither side waits for the deferred responses of a broken stream.
 func TestDeferredRequestEndsWithItsStream(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := newTestPair(t, Config{}, deferrer{})
 		began, a := time.Now(), f.sendKey("wait 3", 1)
 		f.kill()

@@ -11,7 +11,6 @@ import (
 
 	"google.golang.org/grpc"
 
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/transport/peerpb"
 )
@@ -38,7 +37,7 @@ func TestMalformedResponseClosesStream(t *testing.T) {
 		"large":              {Hello: &peerpb.Hello{Label: strings.Repeat("x", maxMessage)}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				f := newTestPair(t, Config{}, allowAll{})
 				f.useFaultyPeer(frame)
 				took, err := f.forward(newRequest("k", time.Second))
@@ -51,7 +50,7 @@ func TestMalformedResponseClosesStream(t *testing.T) {
 }
 
 func TestDuplicateResponseClosesStream(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := newTestPair(t, Config{}, allowAll{})
 		resp := &peerpb.Answer{Decisions: []*peerpb.Decision{{Allowed: true}}}
 		good := &peerpb.Frame{Seq: 1, Answers: []*peerpb.Answer{resp}}
@@ -94,7 +93,7 @@ func (e faultyPeer) Talk(s grpc.BidiStreamingServer[peerpb.Frame, peerpb.Frame])
 }
 
 func TestServerWithoutPeerServiceIsRejected(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := newTestPair(t, Config{}, allowAll{})
 		f.kill()
 		s := grpc.NewServer()
@@ -107,7 +106,7 @@ func TestServerWithoutPeerServiceIsRejected(t *testing.T) {
 }
 
 func TestPeerErrorLogIsRateLimited(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var log bytes.Buffer
 		n := newNetwork()
 		tr := mustNew(t, Config{Listener: n.listen("b", 1<<16), Logger: slog.New(slog.NewJSONHandler(&log, nil))})

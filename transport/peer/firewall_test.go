@@ -7,12 +7,12 @@ import (
 	"sync"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/transport/peer"
 )
@@ -87,7 +87,7 @@ func sellTickets(t *testing.T, c *clustertest.Cluster, prefix string) (once, twi
 // it stalls briefly. The others take over its keys only by a step-down.
 func TestConnectionRefusedIsNotCrash(t *testing.T) {
 	testtier.Slow(t)
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var f firewall
 		c := f.start(t)
 		time.Sleep(time.Second)
@@ -121,7 +121,7 @@ func TestRecoveryFromFalseCrashDetection(t *testing.T) {
 	testtier.Slow(t)
 	for _, outage := range []time.Duration{800 * time.Millisecond, 1500 * time.Millisecond, 10 * time.Second} {
 		t.Run(outage.String(), func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				var f firewall
 				c := f.start(t)
 				time.Sleep(time.Second)

@@ -7,13 +7,13 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 // Each ticket for sale is one token of a quota. As a ColdStart rule, bucket.Empty stops the sale if
@@ -55,7 +55,7 @@ func TestFlashSale(t *testing.T) {
 	for _, reserve := range []time.Duration{0, bucket.MaxReserve} {
 		for _, killAfter := range []int64{10, 60, 95} {
 			t.Run(fmt.Sprintf("reserved for %v, killed after %d", reserve, killAfter), func(t *testing.T) {
-				bubble.Test(t, func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
 					sold := runSale(t, bucket.Request{Reserve: reserve, Durability: bucket.Sync, ColdStart: bucket.Empty}, killAfter)
 					least := tickets
 					if reserve == 0 {
@@ -73,7 +73,7 @@ func TestFlashSale(t *testing.T) {
 // This is the negative control.
 func TestFlashSaleOversellsWithoutReplicas(t *testing.T) {
 	testtier.Slow(t)
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		if sold := runSale(t, bucket.Request{Durability: bucket.Ephemeral}, 60); sold <= tickets {
 			t.Errorf("%d tickets sold without replicas, want more than %d", sold, tickets)
 		}

@@ -7,12 +7,12 @@ import (
 	"io"
 	"net"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
 
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/protocol"
 )
 
@@ -32,7 +32,7 @@ func TestHangUp(t *testing.T) {
 			"another program": {time.Millisecond, "SSH-2.0-other\r\n", false},
 		} {
 			t.Run(creds.Info().SecurityProtocol+" "+name, func(t *testing.T) {
-				bubble.Test(t, func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
 					tr := mustNew(t, Config{
 						ClientCredentials: creds, ServerCredentials: creds,
 						Dialer: func(context.Context, string) (net.Conn, error) {

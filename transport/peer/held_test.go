@@ -6,12 +6,12 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
 )
@@ -27,7 +27,7 @@ func TestHeldTokensAreNotSpent(t *testing.T) {
 		for _, origin := range []string{"a", "b", "d"} {
 			for _, isRefunded := range []bool{true, false} {
 				t.Run(fmt.Sprintf("held by %s, checked at %s, refunded %v", holder, origin, isRefunded), func(t *testing.T) {
-					bubble.Test(t, func(t *testing.T) { checkWithHeldTokens(t, holder, origin, isRefunded) })
+					synctest.Test(t, func(t *testing.T) { checkWithHeldTokens(t, holder, origin, isRefunded) })
 				})
 			}
 		}
@@ -94,7 +94,7 @@ func (p delayingPeer) Ask(a *protocol.Ask) {
 
 // Waiting for held tokens survives a handoff.
 func TestHeldTokensMove(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var delayed string
 		released := make(chan struct{})
 		c := clustertest.StartWith(t, clustertest.Setup{Transport: func(n *clustertest.Net, host string) protocol.Transport {
@@ -122,7 +122,7 @@ func TestHeldTokensMove(t *testing.T) {
 
 // Two checks each get the last token of one key, and lack that of the other key. One of them is allowed.
 func TestChecksThatHoldEachOthersTokens(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.StartWith(t, overGRPC, "a", "b", "c")
 		c.Net.SetLatency(time.Millisecond)
 		for round := range 20 {
@@ -155,7 +155,7 @@ func TestChecksThatHoldEachOthersTokens(t *testing.T) {
 // Checks that are denied on another key keep taking tokens of a shared quota for a moment. The
 // other callers get all of it.
 func TestDeniedChecksTakeNothingFromOthers(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.StartWith(t, overGRPC, "a", "b", "c")
 		c.Net.SetLatency(time.Millisecond)
 		shared := bucket.Request{Key: c.KeyAt("b", "team"), Limit: parseLimit(t, "quota 30"), Cost: 1}
@@ -186,7 +186,7 @@ func TestDeniedChecksTakeNothingFromOthers(t *testing.T) {
 
 // A hot key beyond its limit always has tokens under open holds. Its denials still come within a few round trips.
 func TestDenialsOfHotKeyEnd(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.StartWith(t, overGRPC, "a", "b", "c")
 		c.Net.SetLatency(time.Millisecond)
 		hot := bucket.Request{Key: c.KeyAt("b", "all"), Limit: parseLimit(t, "500/s burst 5"), Cost: 1}

@@ -7,13 +7,13 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 // History is the state of sliding windows and bans. A block is a manual ban. Settling as Counted
@@ -178,7 +178,7 @@ func TestHistorySurvives(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				f := startHistoryCluster(t)
 				var checks []func()
 				for _, prepare := range []func(string) func(){f.makeSteps, f.makePenalties} {
@@ -199,7 +199,7 @@ func TestHistorySurvives(t *testing.T) {
 // full-cluster crash and a failover.
 func TestSlidingThroughFailures(t *testing.T) {
 	testtier.Slow(t)
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := startHistoryCluster(t)
 		var gateway atomic.Pointer[cluster.Node]
 		var clients sync.WaitGroup
@@ -243,7 +243,7 @@ func exhaustWindow(t *testing.T, gateway *atomic.Pointer[cluster.Node], r bucket
 
 // A forwarded check gets the same ErrBansFull as a local one, with its whole text.
 func TestBansFullIsForwarded(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		setup := overGRPC
 		setup.Config = func(c *cluster.Config) { c.MaxKeys = 8 }
 		c := clustertest.StartWith(t, setup, "a", "b")

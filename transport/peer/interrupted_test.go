@@ -8,7 +8,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/certs"
 	"github.com/noriahq/noria/transport/peerpb"
 )
@@ -71,7 +70,7 @@ func loopbackPair(t *testing.T) (client, server *net.TCPConn) {
 // A stream abandoned before the hello is not a rejection.
 func TestInterruptedHello(t *testing.T) {
 	for _, stops := range []string{"the peer", "this node"} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			f, log := &testPair{t: t, net: newNetwork()}, &logBuffer{}
 			tr := mustNew(t, Config{Listener: f.net.listen("b", 1<<16), Logger: slog.New(slog.NewTextHandler(log, nil))})
 			defer tr.Close()

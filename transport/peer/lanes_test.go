@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
 )
@@ -52,7 +51,7 @@ func newDiskPair(t *testing.T, disk func(first *protocol.Ask)) *testPair {
 
 // A stalled disk delays only sync checks, which are reported as late but complete.
 func TestStalledDisk(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		end := time.Now().Add(3 * time.Second)
 		f := newDiskPair(t, func(a *protocol.Ask) {
 			if a.Wait < 2*time.Second {
@@ -88,7 +87,7 @@ func TestStalledDisk(t *testing.T) {
 
 // Queued sync checks end unsent once the peer is silent in all lanes, and later ones end immediately.
 func TestSyncLaneOfFrozenPeer(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := newTestPair(t, Config{}, allowAll{})
 		<-f.sendSync().Finished()
 		f.host.freeze()
@@ -109,7 +108,7 @@ func TestSyncLaneOfFrozenPeer(t *testing.T) {
 
 // The first sync check survives a handshake longer than its maximum timeout.
 func TestSyncLaneOpensSlowly(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := newTestPair(t, Config{}, handler{hello: func(protocol.Hello) error {
 			time.Sleep(2 * slowMaxWait)
 			return nil
@@ -130,7 +129,7 @@ func TestIsSlow(t *testing.T) {
 		200 * time.Millisecond: minSilence + slowPeerFactor*200*time.Millisecond,
 		time.Second:            maxSilence,
 	} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			f := newTestPair(t, Config{}, handler{respond: func(ring.Member, []protocol.Ask) { time.Sleep(responseTime) }})
 			lanes := f.peer.(*laneSet)
 			time.Sleep(time.Second) // the instant 0 means "never"
@@ -155,7 +154,7 @@ func TestIsSlow(t *testing.T) {
 
 // A new peer that has accepted the connection counts as slow for a bounded time, until its hello arrives.
 func TestIsSlowDuringFirstHandshake(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := newTestPair(t, Config{}, handler{hello: func(protocol.Hello) error {
 			time.Sleep(3 * time.Second)
 			return nil
@@ -174,7 +173,7 @@ func TestIsSlowDuringFirstHandshake(t *testing.T) {
 // A stream that is stuck while others work is replaced. If that does not help, it is not replaced again.
 func TestStuckLane(t *testing.T) {
 	for stuckStreams, isAnswered := range map[int32]bool{1: true, 100: false} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			var batches atomic.Int32
 			f := newDiskPair(t, func(*protocol.Ask) {
 				if batches.Add(1) <= stuckStreams {

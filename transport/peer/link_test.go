@@ -15,7 +15,6 @@ import (
 	"github.com/google/go-cmp/cmp/cmpopts"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
 )
@@ -24,7 +23,7 @@ import (
 // rolling back a charge. OpTell is a control message, with a Body instead of checks.
 
 func TestAllFieldsRoundTrip(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var got []protocol.Ask
 		decision := bucket.Decision{
 			Allowed: true, Degraded: true, Source: bucket.FromLease, Remaining: 5,
@@ -75,7 +74,7 @@ func TestErrorResponsesRoundTrip(t *testing.T) {
 		{Status: protocol.NotHolder},
 		{Status: protocol.Invalid, Reason: "bad limit"},
 	} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			f := newTestPair(t, Config{}, handler{respond: func(_ ring.Member, asks []protocol.Ask) { asks[0].Answer = want }})
 			a := newRequest("k", time.Second)
 			if _, err := f.forward(a); err != nil {
@@ -89,7 +88,7 @@ func TestErrorResponsesRoundTrip(t *testing.T) {
 }
 
 func TestRefundAndResetHaveNoDecisions(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := newTestPair(t, Config{}, allowAll{})
 		for _, op := range []protocol.Op{protocol.OpRefund, protocol.OpReset} {
 			a := newRequest("k", time.Second)
@@ -105,7 +104,7 @@ func TestRefundAndResetHaveNoDecisions(t *testing.T) {
 }
 
 func TestInvalidRequestIsNotSent(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := newTestPair(t, Config{}, allowAll{})
 		for name, spoil := range map[string]func(*protocol.Ask){
 			"no checks": func(a *protocol.Ask) { a.Checks = nil },
@@ -139,7 +138,7 @@ func TestInvalidRequestIsNotSent(t *testing.T) {
 // Concurrent requests share messages. One CPU keeps the OS scheduler out of the result.
 func TestBatching(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := newTestPair(t, Config{}, allowAll{})
 		var wg sync.WaitGroup
 		for i := range 64 {
@@ -161,7 +160,7 @@ func TestBatching(t *testing.T) {
 }
 
 func TestBatchesFillToMaxBatch(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var most atomic.Int64
 		f := newTestPair(t, Config{MaxBatch: 1024}, handler{respond: func(_ ring.Member, asks []protocol.Ask) {
 			n := 0
@@ -191,7 +190,7 @@ func TestBatchesFillToMaxBatch(t *testing.T) {
 }
 
 func TestLargestRequestAndResponse(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := newTestPair(t, Config{}, handler{respond: func(_ ring.Member, asks []protocol.Ask) {
 			for i := range asks[0].Checks {
 				asks[0].Checks[i].Decision = bucket.Decision{
@@ -218,7 +217,7 @@ func TestLargestRequestAndResponse(t *testing.T) {
 }
 
 func TestFullQueueFailsFast(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := newTestPair(t, Config{MaxQueue: 10}, allowAll{})
 		f.forward(newRequest("k", time.Second))
 		f.host.freeze()
@@ -249,7 +248,7 @@ func TestFullQueueFailsFast(t *testing.T) {
 func TestIncompatiblePeerIsRejectedUntilFixed(t *testing.T) {
 	for name, who := range map[string]ring.Member{"by the peer": "a", "by the sender": "b"} {
 		t.Run(name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				var fits atomic.Bool
 				hello := func(h protocol.Hello) error {
 					if h.ID == who && !fits.Load() {
@@ -291,7 +290,7 @@ func checkRejected(t *testing.T, p protocol.Peer, fits *atomic.Bool) {
 }
 
 func TestWrongNodeAtAddressIsRejected(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := newTestPair(t, Config{}, allowAll{})
 		f.peer = f.a.Peer("c", "b")
 		_, err := f.forward(newRequest("k", time.Second))
@@ -310,7 +309,7 @@ func TestCloseFailsRequests(t *testing.T) {
 		"transport": {func(f *testPair) { f.a.Close() }, protocol.ErrPeerShutdown},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				f := newTestPair(t, Config{}, allowAll{})
 				f.forward(newRequest("k", time.Second))
 				f.host.freeze()
@@ -336,7 +335,7 @@ func TestCloseFailsRequests(t *testing.T) {
 }
 
 func TestRequestWaitsForServe(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := newTestPair(t, Config{}, allowAll{})
 		tr := mustNew(t, Config{Listener: f.net.listen("c", 1<<16), Dialer: f.net.dial})
 		defer tr.Close()

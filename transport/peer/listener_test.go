@@ -3,9 +3,9 @@ package peer
 import (
 	"fmt"
 	"testing"
+	"testing/synctest"
 
 	"github.com/noriahq/noria/bucket/testtier"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
 )
@@ -32,7 +32,7 @@ func TestCapacity(t *testing.T) {
 		{name: "five per member", config: Config{MaxConns: 10, MaxStreams: 10}, members: 2, want: 10},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				f := &testPair{t: t, net: newNetwork()}
 				test.config.Listener = f.net.listen("b", 1<<10)
 				tr := mustNew(t, test.config)

@@ -10,7 +10,6 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
 	"github.com/noriahq/noria/transport/peerpb"
@@ -20,7 +19,7 @@ import (
 // retransmit after one round trip instead of 200 ms.
 
 func TestLossProbesStartWhenLateAndBackOff(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		takes := time.Millisecond
 		f := newTestPair(t, Config{}, handler{respond: func(ring.Member, []protocol.Ask) { time.Sleep(takes) }})
 		l := f.peer.(*laneSet).links[protocol.LaneChecks]
@@ -119,7 +118,7 @@ func (p *silentPeer) Talk(s grpc.BidiStreamingServer[peerpb.Frame, peerpb.Frame]
 // Probes elicit packets, never loop, and keep an idle stream open under
 // gRPC's default ping policy.
 func TestLossProbesGetResponses(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := newTestPair(t, Config{}, allowAll{})
 		f.kill()
 		p := &silentPeer{Listener: f.net.listen("b", 1<<16)}
@@ -143,7 +142,7 @@ func TestLossProbesGetResponses(t *testing.T) {
 
 // Probes and frequent timeout checks would add to the load that makes the peer slow.
 func TestSlowPeerIsAwaitedCheaply(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		takes := 300 * time.Millisecond
 		f := newTestPair(t, Config{}, handler{respond: func(ring.Member, []protocol.Ask) { time.Sleep(takes) }})
 		if _, err := f.forward(newRequest("k", 5*time.Second)); err != nil {

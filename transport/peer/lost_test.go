@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
 )
@@ -22,7 +21,7 @@ import (
 
 // After one timeout, requests fail fast, except for a probe every 100 ms.
 func TestFrozenPeer(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		const wait = 50 * time.Millisecond
 		f := newTestPair(t, Config{}, allowAll{})
 		if _, err := f.forward(newRequest("k", wait)); err != nil {
@@ -59,7 +58,7 @@ func TestFrozenPeer(t *testing.T) {
 }
 
 func TestSlowPeerIsNotMarkedSilent(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		const wait = 50 * time.Millisecond
 		f := newTestPair(t, Config{}, handler{respond: func(ring.Member, []protocol.Ask) { time.Sleep(30 * time.Millisecond) }})
 		var answered, late, failedFast atomic.Int64
@@ -89,7 +88,7 @@ func TestSlowPeerIsNotMarkedSilent(t *testing.T) {
 
 // Timeouts hold even if the writer blocks.
 func TestFrozenPeerBlocksWriter(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		const wait = 50 * time.Millisecond
 		f := newTestPair(t, Config{}, allowAll{})
 		if _, err := f.forward(newRequest("k", wait)); err != nil {
@@ -116,7 +115,7 @@ func TestFrozenPeerBlocksWriter(t *testing.T) {
 }
 
 func TestReconnectAfterKeepaliveTimeout(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := newTestPair(t, Config{}, allowAll{})
 		if _, err := f.forward(newRequest("k", time.Second)); err != nil {
 			t.Fatalf("Ask: %v", err)
@@ -137,7 +136,7 @@ func TestReconnectAfterKeepaliveTimeout(t *testing.T) {
 }
 
 func TestTimeoutsAreIndependent(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := newTestPair(t, Config{}, allowAll{})
 		f.host.setBlackholed(true)
 		var wg sync.WaitGroup
@@ -158,7 +157,7 @@ func TestTimeoutsAreIndependent(t *testing.T) {
 }
 
 func TestBlackholedAddressFailsFast(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := newTestPair(t, Config{}, allowAll{})
 		f.host.setBlackholed(true)
 		const wait = 50 * time.Millisecond
@@ -186,7 +185,7 @@ func TestBlackholedAddressFailsFast(t *testing.T) {
 }
 
 func TestConnectionRefusedFailsFast(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := newTestPair(t, Config{}, allowAll{})
 		if _, err := f.forward(newRequest("k", time.Second)); err != nil {
 			t.Fatalf("Ask: %v", err)
@@ -209,7 +208,7 @@ func TestConnectionRefusedFailsFast(t *testing.T) {
 }
 
 func TestBackSkipsReconnectBackoff(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := newTestPair(t, Config{}, allowAll{})
 		f.kill()
 		f.forward(newRequest("k", time.Second))
@@ -226,7 +225,7 @@ func TestBackSkipsReconnectBackoff(t *testing.T) {
 
 // Sent requests fail and are never resent. Queued ones use the next stream.
 func TestStreamBreaks(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		seen := map[string]int{}
 		f := newTestPair(t, Config{}, handler{respond: func(_ ring.Member, asks []protocol.Ask) {
 			for i := range asks {

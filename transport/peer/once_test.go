@@ -7,11 +7,11 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"pgregory.net/rapid"
 
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
 )
@@ -102,7 +102,7 @@ func TestExactlyOnce(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
 		s := drawScenario(rt)
 		var violations []string
-		bubble.Test(t, func(t *testing.T) { violations = runScenario(t, s, nil) })
+		synctest.Test(t, func(t *testing.T) { violations = runScenario(t, s, nil) })
 		if len(violations) > 0 {
 			rt.Fatalf("%d violations, the first: %s", len(violations), violations[0])
 		}
@@ -238,7 +238,7 @@ func TestExactlyOnceFindsPlantedBugs(t *testing.T) {
 		},
 		"has the response": func(_ *scenarioRun, _ protocol.Peer, a *protocol.Ask) { a.Done(nil) },
 	} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			s := scenario{buffer: 10, steps: []step{{what: "ask", wait: time.Second, count: 2, key: 20}, {what: "pause"}}}
 			violations := runScenario(t, s, func(w *scenarioRun) { w.peer = buggyPeer{w.peer, w, bug} })
 			if len(violations) == 0 || !strings.Contains(violations[0], name) {

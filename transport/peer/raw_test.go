@@ -8,7 +8,6 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
 	"github.com/noriahq/noria/transport/peerpb"
@@ -24,7 +23,7 @@ type rawStream interface {
 
 func withRawStream(t *testing.T, h protocol.Handler, test func(*testing.T, *testPair, rawStream)) {
 	t.Helper()
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := newTestPair(t, Config{}, h)
 		synctest.Wait()
 		conn := f.rawConn()

@@ -8,12 +8,12 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"google.golang.org/grpc"
 
 	"github.com/noriahq/noria/cluster"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
 	"github.com/noriahq/noria/transport/certs"
@@ -70,7 +70,7 @@ func secured(t *testing.T, a, b, r string) map[string]Config {
 }
 
 func TestRelayPreservesRequestsAndSender(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		mounted := func() Config { return Config{Mount: NewMount(), Listen: "host:1", TrustNetwork: true} }
 		for name, configs := range map[string]map[string]Config{
 			"plain": nil, "TLS": secured(t, "a", "b", "r"), "mounts": {"b": mounted(), "r": mounted()},
@@ -103,7 +103,7 @@ func TestRelayPreservesRequestsAndSender(t *testing.T) {
 
 // A relay cannot vouch for a node, and its own rejection is not attributed to the target.
 func TestRelayPreservesRejections(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		lax := secured(t, "x", "b", "r")
 		r := lax["r"]
 		r.Identify = nil
@@ -129,7 +129,7 @@ func TestRelayPreservesRejections(t *testing.T) {
 
 // Tunnels are bounded and reach only direct peers. Errors distinguish a dead target from a dead relay.
 func TestRelayFailures(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f, relay := newRelayed(t, map[string]Config{"r": {MaxStreams: tunnelShare}}, allowAll{})
 		expect := func(to, text string, isExit bool) {
 			t.Helper()

@@ -5,9 +5,9 @@ import (
 	"net"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
 )
@@ -15,7 +15,7 @@ import (
 // Transport.Renew replaces all streams, as after a certificate rotation.
 
 func TestRenewLosesNothing(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := newTestPair(t, Config{}, handler{respond: func(ring.Member, []protocol.Ask) { time.Sleep(3 * time.Millisecond) }})
 		var callers sync.WaitGroup
 		for range 8 {
@@ -40,7 +40,7 @@ func TestRenewLosesNothing(t *testing.T) {
 }
 
 func TestRenewTimesOutOnStalledPeer(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := newTestPair(t, Config{}, allowAll{})
 		if _, err := f.forward(newRequest("k", time.Second)); err != nil {
 			t.Fatal(err)
@@ -62,7 +62,7 @@ func TestRenewTimesOutOnStalledPeer(t *testing.T) {
 
 // On a busy machine, a handshake can outlast the request timeout.
 func TestRenewDelaysNoRequest(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := newTestPair(t, Config{}, allowAll{})
 		f.a.cfg.Dialer = func(ctx context.Context, addr string) (net.Conn, error) {
 			time.Sleep(200 * time.Millisecond)

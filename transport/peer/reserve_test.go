@@ -7,13 +7,13 @@ import (
 	"math/rand/v2"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/protocol"
 )
 
@@ -97,7 +97,7 @@ func TestReservations(t *testing.T) {
 	testtier.Slow(t)
 	for name, kill := range map[string]bool{"join and leave": false, "join and kill": true} {
 		t.Run(name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				c := clustertest.StartWith(t, overGRPC, "a", "b", "c")
 				a := &reserveClients{t: t, c: c, limit: parseLimit(t, "quota 1000"), key: c.KeyAt("b", "user")}
 				a.refreshNodes()
@@ -174,7 +174,7 @@ func (a *reserveClients) check(killed time.Time, kill bool) {
 
 // Renewed slots survive a failover. Once replicated, slots never exceed the limit.
 func TestSlotsExpireUnlessRenewed(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.StartWith(t, overGRPC, "a", "b", "c")
 		key, limit := c.KeyAt("b", "user"), parseLimit(t, "concurrency 20")
 		acquire := func(at, id string) bool {
@@ -230,7 +230,7 @@ func TestSlotsExpireUnlessRenewed(t *testing.T) {
 
 // A denied multi-limit check refunds its reservations, and a partial settlement invalidates cached denials.
 func TestReserveAll(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.StartWith(t, overGRPC, "a", "b", "c")
 		tokens := bucket.Request{Key: c.KeyAt("b", "tokens"), Limit: parseLimit(t, "1000/h"), Cost: 400, ID: "1", Reserve: time.Minute}
 		slots := bucket.Request{Key: c.KeyAt("c", "slots"), Limit: parseLimit(t, "concurrency 2"), Cost: 1, ID: "1", Reserve: time.Minute}
@@ -265,7 +265,7 @@ func TestReserveAll(t *testing.T) {
 
 // Reservations degrade by their rule. Settlements fail until the partition heals.
 func TestReserveDuringNetworkPartition(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.StartWith(t, overGRPC, "a", "b", "c")
 		key, limit := c.KeyAt("b", "user"), parseLimit(t, "quota 100")
 		r := bucket.Request{Key: key, Limit: limit, Cost: 40, ID: "known", Reserve: time.Minute}

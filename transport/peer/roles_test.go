@@ -6,13 +6,13 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/protocol"
 )
 
@@ -56,7 +56,7 @@ func countConnections(m *mesh) clustertest.Setup {
 // churn moves no partition.
 func TestClusterGateways(t *testing.T) {
 	testtier.Slow(t)
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		m := &mesh{pairs: map[[2]string]int{}}
 		c := clustertest.StartWith(t, countConnections(m), "a", "b", "c", "g1", "g2", "g3", "g4", "g5", "g6")
 		holders := map[string]bool{}

@@ -18,7 +18,6 @@ import (
 	"google.golang.org/protobuf/testing/protocmp"
 
 	"github.com/noriahq/noria/cluster"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/transport/peerpb"
 )
@@ -195,7 +194,7 @@ func TestDisjointProtocolVersionsAreRejected(t *testing.T) {
 	} {
 		for _, outbound := range []bool{false, true} {
 			t.Run(fmt.Sprintf("%s/outbound %v", name, outbound), func(t *testing.T) {
-				bubble.Test(t, func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
 					f := newTestPair(t, Config{}, allowAll{})
 					var logs logBuffer
 					tr := mustNew(t, Config{
@@ -250,7 +249,7 @@ func TestSilentStreamIsClosed(t *testing.T) {
 }
 
 func TestNonGRPCConnectionIsClosed(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := newTestPair(t, Config{}, allowAll{})
 		for _, hi := range []string{"", "GET / HTTP/1.1\r\n\r\n", "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + strings.Repeat("\xff", 100)} {
 			conn, err := f.net.dial(t.Context(), "b")
@@ -301,7 +300,7 @@ func TestBackpressureOnClientThatNeverReads(t *testing.T) {
 }
 
 func TestConnectionAndStreamLimits(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		n := newNetwork()
 		tr := mustNew(t, Config{Listener: n.listen("b", 1<<16), MaxConns: 2, MaxStreams: 3})
 		defer tr.Close()
@@ -339,7 +338,7 @@ func openStream(t *testing.T, conn *grpc.ClientConn) error {
 
 // Greet returns the hello of the node at an address, without accepting it as a peer.
 func TestGreet(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := newTestPair(t, Config{}, handler{hello: func(protocol.Hello) error { return errors.New("no") }})
 		got, err := f.a.Greet(t.Context(), "b")
 		if diff := cmp.Diff(got, helloOf("b")); err != nil || diff != "" {
@@ -359,7 +358,7 @@ func TestGreet(t *testing.T) {
 }
 
 func TestServeWaitsForStreamsOnCancel(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		n := newNetwork()
 		tr := mustNew(t, Config{Listener: n.listen("b", 1<<16)})
 		defer tr.Close()
@@ -389,7 +388,7 @@ func TestServeWaitsForStreamsOnCancel(t *testing.T) {
 }
 
 func TestSilentClientsDoNotDelayClose(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := newTestPair(t, Config{}, allowAll{})
 		if _, err := f.forward(newRequest("k", time.Second)); err != nil {
 			t.Fatal(err)

@@ -7,7 +7,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
 )
@@ -63,7 +62,7 @@ func extendableRequest() *protocol.Ask {
 }
 
 func TestActivityOnOtherLinkExtendsTimeout(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f, heartbeat := newSlowPair(t, 3*slowWait)
 		heartbeat(3*slowWait, func() {})
 		if took, err := f.forward(extendableRequest()); err != nil || took != 3*slowWait {
@@ -73,7 +72,7 @@ func TestActivityOnOtherLinkExtendsTimeout(t *testing.T) {
 }
 
 func TestResponsesExtendQueuedTimeouts(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		const takes = 30 * time.Millisecond
 		f, _ := newSlowPair(t, takes)
 		var asks []*protocol.Ask
@@ -98,7 +97,7 @@ func TestResponsesExtendQueuedTimeouts(t *testing.T) {
 // A request expires one Wait after the peer's last message. Later ones fail fast.
 func TestSlowPeerFallsSilent(t *testing.T) {
 	for _, talks := range []time.Duration{0, 2 * slowWait} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			f, heartbeat := newSlowPair(t, time.Second)
 			if a := sendControl(f.peer, time.Second); a.Err != nil {
 				t.Fatalf("control message: %v", a.Err)
@@ -119,7 +118,7 @@ func TestSlowPeerFallsSilent(t *testing.T) {
 // Ask.Most caps timeout extensions, after which the stuck stream fails fast. Requests without it do
 // not trigger that earlier.
 func TestMaximumTimeout(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f, heartbeat := newSlowPair(t, 3*time.Second)
 		heartbeat(2*slowMaxWait, func() {})
 		first := extendableRequest()

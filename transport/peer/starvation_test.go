@@ -7,7 +7,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/protocol"
 )
 
@@ -23,7 +22,7 @@ func (f *testPair) stallDuringRequest(ahead *atomic.Int64, stall time.Duration) 
 
 // Only repeated stalls make a process pad its frames, which peers still understand.
 func TestStarvationBeginsAndEnds(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f, _ := newSlowPair(t, 2*checkInterval)
 		ahead := f.skipClock()
 		for i, step := range []struct {
@@ -49,7 +48,7 @@ func TestStarvationBeginsAndEnds(t *testing.T) {
 // A handshake between busy processes can take longer than helloTimeout.
 func TestStarvedNodeWaitsLongerForHello(t *testing.T) {
 	for wait, want := range map[time.Duration]error{0: protocol.ErrPeerSilent, time.Second: nil} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			f := newTestPair(t, Config{}, handler{hello: func(protocol.Hello) error {
 				time.Sleep(2 * helloTimeout)
 				return nil

@@ -6,7 +6,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/protocol"
 )
 
@@ -22,7 +21,7 @@ func TestAlarmStopsWhenIdle(t *testing.T) {
 		"stream lost": {func(f *testPair) { go f.b.Close() }, protocol.ErrPeerLost},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				f, _ := newSlowPair(t, checkInterval/2)
 				isSet := func() bool {
 					synctest.Wait()

@@ -10,7 +10,6 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/transport/peerpb"
 )
@@ -71,7 +70,7 @@ func TestUnknownResponseFieldIsSkippedUnlessRequired(t *testing.T) {
 			protocol.OpTake:   {Decisions: []*peerpb.Decision{withField(&peerpb.Decision{}, number)}},
 			protocol.OpSettle: {Settled: []*peerpb.Settled{withField(&peerpb.Settled{}, number)}},
 		} {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				f := newTestPair(t, Config{}, allowAll{})
 				f.useFaultyPeer(&peerpb.Frame{Seq: 1, Answers: []*peerpb.Answer{response}})
 				a := newRequest("k", time.Second)

@@ -5,13 +5,13 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 // Checks wait for a slow holder or a failover. One that times out is Undecided: rejected without a
@@ -85,7 +85,7 @@ func TestThrottledHolder(t *testing.T) {
 	testtier.Slow(t)
 	for _, pause := range []time.Duration{100 * time.Millisecond, 400 * time.Millisecond} {
 		t.Run(pause.String(), func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				c := clustertest.StartWith(t, overGRPC, "a", "b", "c")
 				spendWholeQuotas(t, []*cluster.Node{c.Node("a"), c.Node("b"), c.Node("c")}, func() {
 					for range 8 {
@@ -101,7 +101,7 @@ func TestThrottledHolder(t *testing.T) {
 }
 
 func TestCallersWaitForFailover(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.StartWith(t, overGRPC, "a", "b", "c")
 		time.Sleep(2 * time.Second)
 		spendWholeQuotas(t, []*cluster.Node{c.Node("a"), c.Node("b")}, func() {
@@ -121,7 +121,7 @@ func TestFarNodesAreNotSilent(t *testing.T) {
 
 func checkAtFarNodes(t *testing.T, latency time.Duration) {
 	t.Helper()
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.StartWith(t, overGRPC, "a", "b", "c", "d")
 		c.Net.SetLatency(latency)
 		time.Sleep(3 * time.Second)
@@ -149,7 +149,7 @@ func checkAtFarNodes(t *testing.T, latency time.Duration) {
 
 // A request admitted by a share (degraded mode) is charged once, even if it reaches the holder late.
 func TestShareAndLateHolderChargeOnce(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.StartWith(t, overGRPC, "a", "b", "c")
 		l := parseLimit(t, "6/s burst 90") // a share has a token after half a second
 		key, a := c.KeyAt("b", "key"), c.Node("a")
@@ -169,7 +169,7 @@ func TestShareAndLateHolderChargeOnce(t *testing.T) {
 
 // A node waits only while it may still have quorum.
 func TestMinorityDegradesImmediately(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.StartWith(t, overGRPC, "a", "b", "c")
 		r := bucket.Request{Key: c.KeyAt("b", "key"), Limit: parseLimit(t, "10/d"), Cost: 1}
 		c.Cut("a")
@@ -185,7 +185,7 @@ func TestMinorityDegradesImmediately(t *testing.T) {
 
 // A stalled holder that resumes after a failover keeps its successor's settlements and resets.
 func TestResumedHolderUndoesNothing(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.StartWith(t, overGRPC, "a", "b", "c")
 		a, quota := c.Node("a"), parseLimit(t, "quota 100")
 		settled, reset, kept := c.KeyAt("b", "settled"), c.KeyAt("b", "reset"), c.KeyAt("b", "kept")

@@ -3,13 +3,12 @@ package reconnect
 import (
 	"context"
 	"testing"
+	"testing/synctest"
 	"time"
-
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 func TestChangeExpiresOlderConnectionsGradually(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		a := New(0)
 		ctx, stop := context.WithCancel(t.Context())
 		ended := make(chan error, 1)
@@ -55,7 +54,7 @@ func TestChangeExpiresOlderConnectionsGradually(t *testing.T) {
 }
 
 func TestLongRolloutDoesNotStarveReconnects(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		a := New(0)
 		ctx, stop := context.WithCancel(t.Context())
 		defer stop()
@@ -73,7 +72,7 @@ func TestLongRolloutDoesNotStarveReconnects(t *testing.T) {
 }
 
 func TestMaxAgeIsJittered(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		a := New(time.Minute)
 		least, most := time.Hour, time.Duration(0)
 		for range 1000 {

@@ -4,17 +4,17 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/redis"
 )
 
 func TestSlidingAndBan(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		nodes := clustertest.Start(t, "a", "b")
 		c, key := serve(t, nodes.Node("a"), redis.Config{})(), nodes.KeyAt("b", "ann")
 		c.do("HELLO 3")
@@ -40,7 +40,7 @@ func TestSlidingAndBan(t *testing.T) {
 
 // Libraries that know no bans see a blocked key as over its limit until the block ends.
 func TestBlockedKeyInLibraries(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		n := clustertest.Start(t, "a").Node("a")
 		c := serve(t, n, redis.Config{})()
 		for _, key := range []string{"ann", "rate:ann", "rlflx:ann"} {
@@ -65,7 +65,7 @@ func TestBlockedKeyInLibraries(t *testing.T) {
 
 // A limit that is full of bans rejects new keys with an error that names the bound.
 func TestBansFull(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		n := clustertest.StartWith(t, clustertest.Setup{Config: func(c *cluster.Config) { c.MaxKeys = 800 }}, "a").Node("a")
 		c, got := serve(t, n, redis.Config{})(), ""
 		for i := range 2 * 101 {

@@ -10,7 +10,6 @@ import (
 
 	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/redis"
 )
 
@@ -43,7 +42,7 @@ func TestLargeCommandsShareMemory(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				connect := serve(t, clustertest.Start(t, "a").Node("a"), redis.Config{})
 				for range 2 { // the second time there is as much room as the first
 					held := fillBudget(connect, tt.unfinished)
@@ -95,7 +94,7 @@ func fillBudget(connect func() *client, text string) (held []*client) {
 // Empty words count as memory after MULTI too.
 func TestQueueOfEmptyWords(t *testing.T) {
 	testtier.Slow(t)
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := serve(t, clustertest.Start(t, "a").Node("a"), redis.Config{})()
 		got := c.do("MULTI")
 		for range 20 {

@@ -13,7 +13,6 @@ import (
 
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/metrics"
 	"github.com/noriahq/noria/transport/redis"
 )
@@ -55,7 +54,7 @@ func (w *instrumentedNode) sums(t *testing.T, metric, label string) map[string]i
 // errors are not, and keep their Redis codes.
 func TestErrorsAreCounted(t *testing.T) {
 	const secret = "s3cret"
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		nodes := clustertest.Start(t, "a", "b", "c")
 		known, _ := tokens(t, "shop 0123456789abcdef\n")
 		ready, partitioned, late, locked := nodes.Node("a"), nodes.Node("c"), unstarted(t), redis.Config{Tokens: known}
@@ -149,7 +148,7 @@ func TestErrorsAreCounted(t *testing.T) {
 }
 
 func TestErrorsOfAPipelineAreCounted(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		w := instrument(unstarted(t))
 		c := serve(t, w.limiter, redis.Config{})()
 		go c.write("CL.THROTTLE a 1 1 1\r\nCL.THROTTLE b 1 x 1\r\nCL.THROTTLE c 1 1 1\r\nMULTI\r\nINCR a\r\nEXEC\r\n")
@@ -165,7 +164,7 @@ func TestErrorsOfAPipelineAreCounted(t *testing.T) {
 
 // Other unknown commands share one log line.
 func TestEachDataCommandIsLogged(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		w := instrument(unstarted(t))
 		c := serve(t, w.limiter, redis.Config{})()
 		for _, line := range []string{"FOO", "BAR", "SET k 1", "set k 2", "GET k", "INCRBY k 1", "GET k"} {
@@ -181,7 +180,7 @@ func TestEachDataCommandIsLogged(t *testing.T) {
 
 func TestTwoLimitsOnAKeyAreLogged(t *testing.T) {
 	const conflict, custom = "two limits share one key", "a customDuration"
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		node := clustertest.Start(t, "a").Node("a")
 		for _, tt := range []struct{ one, other, logs string }{
 			{flexible + "1 3600 3 3600", flexible + "1 1 100 1", conflict},

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
@@ -13,7 +14,6 @@ import (
 	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/redis"
 )
 
@@ -29,7 +29,7 @@ func TestFlexibleIsACounter(t *testing.T) {
 	testtier.Slow(t)
 	limits := []string{"5 60", "1 60", "0 60", "-3 60", "2.5 1.5", "1000000000 60", "5000000000 60", "1e+21 60", "undefined undefined", ""}
 	amounts := []int64{0, 1, 1, 1, 1, 2, 3, 10, -1, -2, -10, 400_000_000, 1_000_000_000, -1_000_000_000, 7_000_000_000, -7_000_000_000}
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		nodes := clustertest.Start(t, "a", "b", "c")
 		var clients []*client
 		for _, name := range nodes.Names() {
@@ -63,7 +63,7 @@ func TestFlexibleIsACounter(t *testing.T) {
 
 // Concurrent requests at all nodes get each count once, within the limit and beyond it.
 func TestFlexibleCountsEachPointOnce(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		nodes := clustertest.Start(t, "a", "b", "c")
 		awaitMinute()
 		var (
@@ -86,7 +86,7 @@ func TestFlexibleCountsEachPointOnce(t *testing.T) {
 }
 
 func TestFlexiblePenaltyIsReplicated(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		nodes := clustertest.Start(t, "a", "b", "c")
 		c, key := serve(t, nodes.Node("a"), redis.Config{})(), nodes.KeyAt("c", "user")
 		awaitMinute()
@@ -104,7 +104,7 @@ func TestFlexiblePenaltyIsReplicated(t *testing.T) {
 
 // The node admits only its share of the limit, and nothing if the limit is unknown.
 func TestFlexibleWithoutQuorum(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		nodes := clustertest.Start(t, "a", "b", "c")
 		c := serve(t, nodes.Node("a"), redis.Config{})()
 		nodes.Cut("a")
@@ -126,7 +126,7 @@ func TestFlexibleWithoutQuorum(t *testing.T) {
 
 // A key beyond LimitKeys does not get a bucket of its own by being denied.
 func TestFlexibleKeepsKeysInTheSharedBucket(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		nodes := clustertest.StartWith(t, clustertest.Setup{Config: func(c *cluster.Config) { c.LimitKeys = 2 }}, "a")
 		c := serve(t, nodes.Node("a"), redis.Config{})()
 		awaitMinute()
@@ -144,7 +144,7 @@ func TestFlexibleKeepsKeysInTheSharedBucket(t *testing.T) {
 
 // Metrics have one decision for each request, with its real outcome.
 func TestFlexibleMetrics(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		w := instrument(clustertest.Start(t, "a").Node("a"))
 		c := serve(t, w.limiter, redis.Config{})()
 		awaitMinute()

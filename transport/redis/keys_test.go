@@ -5,11 +5,11 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/redis"
 )
 
@@ -44,7 +44,7 @@ func TestEveryKeyHasItsOwnBucket(t *testing.T) {
 		"flexible":    {script(flexible, "KEY 1 86400 1 86400"), script(flexible, "KEY -2 86400 1 86400"), "[1 ", "[2 "},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				c := serve(t, clustertest.Start(t, "a", "b").Node("a"), redis.Config{})()
 				for _, database := range []string{"0", "1", "11", "2147483647"} {
 					c.do("SELECT", database)
@@ -65,7 +65,7 @@ func TestEveryKeyHasItsOwnBucket(t *testing.T) {
 }
 
 func TestSettleFindsAnyKey(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := serve(t, clustertest.Start(t, "a").Node("a"), redis.Config{})()
 		for _, key := range []string{"k", "", "\xff", strings.Repeat("x", 700)} {
 			c.do("SELECT 3")
@@ -82,7 +82,7 @@ func TestSettleFindsAnyKey(t *testing.T) {
 
 // Bucket names match the manual. SELECT takes effect mid-pipeline and lasts until RESET.
 func TestBucketNames(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		n := clustertest.Start(t, "a").Node("a")
 		c := serve(t, n, redis.Config{})()
 		longest := strings.Repeat("é", bucket.MaxKey/2)

@@ -8,7 +8,6 @@ import (
 	"testing/synctest"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/internal/capability"
 )
 
@@ -26,7 +25,7 @@ func (s *blockingLimiter) Check(context.Context, bucket.Request) (bucket.Decisio
 
 // All lanes run concurrently, idle workers are bounded and reused, and none leaks.
 func TestWorkers(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		l := &blockingLimiter{released: make(chan struct{})}
 		c, w := &conn{server: &Server{limiter: &limiter{Limiter: l}}, client: t.Context()}, &workers{lanes: make(chan lane)}
 		const many = maxIdleWorkers + 50

@@ -7,13 +7,13 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/internal/capability"
 	"github.com/noriahq/noria/transport/redis"
 )
@@ -30,7 +30,7 @@ func fields(reply any) map[string]any {
 
 // Native commands match the HTTP API.
 func TestCommands(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := serve(t, clustertest.Start(t, "a").Node("a"), redis.Config{})()
 		for i, step := range []struct {
 			words []string
@@ -92,7 +92,7 @@ func TestCommands(t *testing.T) {
 }
 
 func TestConcurrencyLimitAllowsOnlyPeeks(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := serve(t, clustertest.Start(t, "a").Node("a"), redis.Config{})()
 		for _, words := range [][]string{
 			{"NORIA.CHECK", "job", "concurrency 3"},
@@ -109,7 +109,7 @@ func TestConcurrencyLimitAllowsOnlyPeeks(t *testing.T) {
 }
 
 func TestCheckAll(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := serve(t, clustertest.Start(t, "a", "b").Node("a"), redis.Config{})()
 		for round, want := range [][]any{numbers(1, 1), numbers(1, 1), numbers(1, 0)} {
 			var allowed []any
@@ -129,7 +129,7 @@ func TestCheckAll(t *testing.T) {
 
 // A repeated key is charged twice even under an ID, but a retry is not.
 func TestCheckAllRepeatedKey(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := serve(t, clustertest.Start(t, "a", "b").Node("a"), redis.Config{})()
 		for _, step := range []struct {
 			id            string
@@ -146,7 +146,7 @@ func TestCheckAllRepeatedKey(t *testing.T) {
 
 // The denial is permanent, and the other checks are not charged.
 func TestCheckAllAboveBurst(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := serve(t, clustertest.Start(t, "a", "b").Node("a"), redis.Config{})()
 		list, _ := c.do("", "NORIA.CHECKALL", "2", "ann", "quota 3", "1", "all", "10/s burst 20", "21").([]any)
 		if len(list) != 2 {
@@ -166,7 +166,7 @@ func TestCheckAllAboveBurst(t *testing.T) {
 }
 
 func TestCheckAllOptions(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		l := &recorder{Limiter: clustertest.Start(t, "a").Node("a")}
 		c := serve(t, l, redis.Config{})()
 		c.do("", "NORIA.CHECKALL", "2", "ann", "quota 3", "1", "all", "quota 2",
@@ -204,7 +204,7 @@ func (r *recorder) CheckAll(ctx context.Context, reqs []bucket.Request) (bucket.
 
 // Replies and per-key decisions stay in order despite concurrent forwarding.
 func TestPipelineOrder(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := serve(t, clustertest.Start(t, "a", "b", "c").Node("a"), redis.Config{})()
 		const keys, times = 20, 10
 		var text strings.Builder
@@ -230,7 +230,7 @@ func TestPipelineOrder(t *testing.T) {
 }
 
 func TestLimitIsExactAcrossNodes(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		cluster := clustertest.Start(t, "a", "b", "c")
 		var (
 			wg      sync.WaitGroup

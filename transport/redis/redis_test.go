@@ -10,13 +10,13 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/internal/capability"
 	"github.com/noriahq/noria/transport/redis"
 )
@@ -147,7 +147,7 @@ func TestThrottleMatchesRedisCell(t *testing.T) {
 
 // compareWithCell compares the leading numbers of each reply with redis-cell's.
 func compareWithCell(t *testing.T, first int, nodes ...string) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, nodes...)
 		var clients []*client
 		for _, name := range c.Names() {

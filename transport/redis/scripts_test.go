@@ -4,12 +4,12 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/redis"
 )
 
@@ -22,7 +22,7 @@ const (
 )
 
 func TestScriptsMatchRedis(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := serve(t, clustertest.Start(t, "a").Node("a"), redis.Config{})()
 		time.Sleep(time.Until(time.Now().Truncate(time.Minute).Add(time.Minute))) // windows begin with the minute
 		for i, step := range []struct {
@@ -75,7 +75,7 @@ func TestScriptsMatchRedis(t *testing.T) {
 // Unusual limits and costs get the decisions of the real scripts. Each case begins with full buckets.
 func TestUnusualRates(t *testing.T) {
 	const most = "9223372036854775807"
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		nodes := clustertest.Start(t, "a")
 		for name, steps := range map[string][][2]string{
 			"redis_rate peeks": {{allowN + "10 10 1 0", "[0 10 -1 0]"}, {allowAtMost + "10 10 1 0", "[0 10 -1 0]"}},
@@ -156,7 +156,7 @@ func TestUnusualRates(t *testing.T) {
 
 // Spring's formula for 20,000 requests a day admits exactly that many.
 func TestSpringRequestsPerDay(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := serve(t, clustertest.Start(t, "a").Node("a"), redis.Config{})()
 		const sent = 20_100
 		go c.write(strings.Repeat(encode(append(strings.Fields(spring), "20000", "1728000000", "", "86400")...), sent))

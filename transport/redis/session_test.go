@@ -10,13 +10,13 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/bearer"
 	"github.com/noriahq/noria/transport/internal/capability"
 	"github.com/noriahq/noria/transport/peer"
@@ -24,7 +24,7 @@ import (
 )
 
 func TestHandshakeCommands(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := serve(t, clustertest.Start(t, "a").Node("a"), redis.Config{})()
 		for _, step := range []struct {
 			line string
@@ -87,7 +87,7 @@ func (s stopping) Status() cluster.Status {
 
 // Readiness is reported, and a stopping node still serves checks.
 func TestLoading(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		ready := clustertest.Start(t, "a").Node("a")
 		for name, tt := range map[string]struct {
 			node              capability.Limiter
@@ -125,7 +125,7 @@ func unstarted(t *testing.T) *cluster.Node {
 
 // No line of an HTTP request's body runs as a command.
 func TestHTTPEndsTheConnection(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		connect := serve(t, clustertest.Start(t, "a").Node("a"), redis.Config{})
 		connect().do("CL.THROTTLE k 0 1 3600")
 		for _, head := range []string{
@@ -145,7 +145,7 @@ func TestHTTPEndsTheConnection(t *testing.T) {
 }
 
 func TestInline(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := serve(t, clustertest.Start(t, "a").Node("a"), redis.Config{})()
 		c.write("\r\n  echo \"two words\\n\"\r\n echo 'it\\'s'\necho plain\r\n")
 		for _, want := range []string{"two words\n", "it's", "plain"} {
@@ -158,7 +158,7 @@ func TestInline(t *testing.T) {
 
 // Invalid input closes the connection after earlier replies and an error.
 func TestBrokenProtocol(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		connect := serve(t, clustertest.Start(t, "a").Node("a"), redis.Config{})
 		for text, want := range map[string]string{
 			"*1\r\n:4\r\n":                     "expected '$'",
@@ -205,7 +205,7 @@ func tokens(t *testing.T, lines string) (*bearer.Tokens, func(lines string)) {
 
 // Tokens are required, and revocation reaches open connections within seconds.
 func TestTokens(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		known, write := tokens(t, "shop 0123456789abcdef\n")
 		go known.Run(t.Context()) // it always returns nil
 		connect := serve(t, clustertest.Start(t, "a").Node("a"), redis.Config{Tokens: known})
@@ -242,7 +242,7 @@ func TestTokens(t *testing.T) {
 }
 
 func TestVerifiedCertificateReplacesToken(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		known, _ := tokens(t, "shop 0123456789abcdef\n")
 		shown := true
 		connect := serve(t, clustertest.Start(t, "a").Node("a"),
@@ -265,7 +265,7 @@ func TestVerifiedCertificateReplacesToken(t *testing.T) {
 
 // Shutdown finishes in-flight pipelines, closes idle connections, and soon disconnects busy clients.
 func TestShutdown(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		s := redis.New(clustertest.Start(t, "a").Node("a"), redis.Config{})
 		conns := make(pipe)
 		go s.Serve(conns) // closed below

@@ -7,10 +7,10 @@ import (
 	"net"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/redis"
 )
 
@@ -30,7 +30,7 @@ func stopWithUnreadReply(t *testing.T) (*client, <-chan struct{}) {
 }
 
 func TestShutdownWithStalledClient(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		_, stopped := stopWithUnreadReply(t)
 		select {
 		case <-stopped:
@@ -42,7 +42,7 @@ func TestShutdownWithStalledClient(t *testing.T) {
 
 // The server discards later input before closing, to avoid a TCP reset that would drop the reply.
 func TestShutdownWithSlowReader(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c, stopped := stopWithUnreadReply(t)
 		time.Sleep(time.Second)
 		if got := c.read(); got != "PONG" {

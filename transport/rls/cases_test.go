@@ -3,13 +3,13 @@ package rls_test
 import (
 	"fmt"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	commonpb "github.com/envoyproxy/go-control-plane/envoy/extensions/common/ratelimit/v3"
 	typepb "github.com/envoyproxy/go-control-plane/envoy/type/v3"
 
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 // A userCase is a behavior documented by envoyproxy/ratelimit, or specific to Noria if marked "ours".
@@ -364,7 +364,7 @@ func TestCases(t *testing.T) {
 		"matching": matchingCases(), "counting": chargingCases(), "quotas": quotaCases(), "limits": limitSizeCases(),
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				r := newFixture(t, clustertest.Start(t, "a").Node("a"), "domain: d\n")
 				for i, c := range cases {
 					domain := fmt.Sprintf("d%d", i)

@@ -9,6 +9,7 @@ import (
 	"net/http/httptest"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	ratelimitpb "github.com/envoyproxy/go-control-plane/envoy/service/ratelimit/v3"
@@ -17,7 +18,6 @@ import (
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/rls"
 )
 
@@ -52,7 +52,7 @@ func TestLateCosts(t *testing.T) {
 		// looks like an admission check
 		"an addend of the request, without the header": {req(withHits(0, desc("user=8"))), hits(6, desc("user=8")), "", 10},
 	}
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		nodes := clustertest.Start(t, "a", "b")
 		// Envoy may send the two requests to different nodes
 		checker, charger := newFixture(t, nodes.Node("a"), budgets), newFixture(t, nodes.Node("b"), budgets)
@@ -168,7 +168,7 @@ func TestAdmissionChecksMarkedLate(t *testing.T) {
 // Each limit is charged exactly once, even if the holder applies a timed-out check and then its
 // refund and charge.
 func TestLateCostOnSlowNetwork(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		nodes := clustertest.Start(t, "a", "b", "c")
 		r := newFixture(t, nodes.Node("a"), budgets)
 		for i := range 16 { // some for each node

@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	ratelimitpb "github.com/envoyproxy/go-control-plane/envoy/service/ratelimit/v3"
@@ -16,7 +17,6 @@ import (
 	"github.com/noriahq/noria/bucket/keyparts"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/telemetry"
 	"github.com/noriahq/noria/transport/admit"
 	"github.com/noriahq/noria/transport/callers"
@@ -55,7 +55,7 @@ func withAdmin(t *testing.T, test func(t *testing.T, d adminFixture)) {
 
 func withAdminSetup(t *testing.T, setup clustertest.Setup, test func(t *testing.T, d adminFixture)) {
 	t.Helper()
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		n, read := clustertest.StartWith(t, setup, "a").Node("a"), rules(t, overridableRules)
 		policy, err := admit.New(admit.Config{})
 		if err != nil {

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	commonpb "github.com/envoyproxy/go-control-plane/envoy/extensions/common/ratelimit/v3"
@@ -20,7 +21,6 @@ import (
 
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/internal/capability"
 	"github.com/noriahq/noria/transport/rls"
 	"github.com/noriahq/noria/transport/rls/descriptors"
@@ -110,7 +110,7 @@ func TestAnyShape(t *testing.T) {
 // Every override with a unit gets a decision at every node, with any hits, whenever they are sent.
 func TestAnyNumbers(t *testing.T) {
 	for _, algorithm := range []string{"token_bucket", "fixed_window"} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			r := newFixture(t, clustertest.Start(t, "a", "b").Node("a"), "domain: d\nalgorithm: "+algorithm+"\n")
 			keys := 0
 			for _, requests := range []uint32{0, 1, 999_999_937, math.MaxUint32} {
@@ -179,7 +179,7 @@ func (r *reporter) wantOne(t *testing.T, kind string) {
 }
 
 func TestErrorsAreReported(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a", "b")
 		n := &reporter{Node: c.Node("a")}
 		r := newFixtureWith(t, n.Node, rls.Config{Limiter: n, Meter: n, Ledger: n.Ledger(), Awaited: true})
@@ -241,7 +241,7 @@ func keyOf(t *testing.T, text, key, value string) string {
 
 // A request for a domain without rules is admitted, and reported with the domains that have rules.
 func TestUnknownDomainIsReported(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		n := &reporter{Node: clustertest.Start(t, "a").Node("a")}
 		r := newFixtureWith(t, n.Node, rls.Config{Limiter: n, Meter: n, Rules: rules(t, "domain: e\n---\ndomain: d\n")})
 		r.run([]step{

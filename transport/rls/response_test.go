@@ -8,6 +8,7 @@ import (
 	"net/http/httptest"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	ratelimitpb "github.com/envoyproxy/go-control-plane/envoy/service/ratelimit/v3"
@@ -18,14 +19,13 @@ import (
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/rls"
 )
 
 // inBubble runs test against one node in a synctest bubble.
 func inBubble(t *testing.T, rules string, test func(t *testing.T, r *fixture)) {
 	t.Helper()
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		test(t, newFixture(t, clustertest.Start(t, "a").Node("a"), rules))
 	})
 }
@@ -324,7 +324,7 @@ func TestCounts(t *testing.T) {
 }
 
 func TestChargesAreAtomicAcrossNodes(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a", "b", "c")
 		var all []*fixture
 		for _, name := range c.Names() {

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"google.golang.org/grpc"
@@ -18,7 +19,6 @@ import (
 
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
 	"github.com/noriahq/noria/transport/peer"
@@ -183,7 +183,7 @@ func TestPeerPort(t *testing.T) {
 		"no client certificate": {credentials.NewTLS(&tls.Config{InsecureSkipVerify: true}), required, false},
 		"server key as client":  {serverKey, required, false},
 	} {
-		bubble.Test(t, func(t *testing.T) { // its clock is decades before the creation of the certificates
+		synctest.Test(t, func(t *testing.T) { // its clock is decades before the creation of the certificates
 			for path, err := range tryPeerPort(t, c.client, c.server) {
 				if (err == nil) != c.works {
 					t.Errorf("%s, %s: %v; expected success: %t", name, path, err, c.works)
@@ -195,7 +195,7 @@ func TestPeerPort(t *testing.T) {
 
 // Certificates never expire, and a wrong secret is named as the reason for a rejection.
 func TestCertificatesIgnoreClock(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		own := mustDerive(t, first, "").peers
 		time.Sleep(200 * 365 * 24 * time.Hour)
 		for text, expected := range map[string]error{first: nil, second: errOtherSecret} {

@@ -10,9 +10,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
-
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 // startGate runs a gate until the test ends. wait sets its scheduler latency.
@@ -85,7 +84,7 @@ func TestPriorities(t *testing.T) {
 }
 
 func testPriorities(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var log bytes.Buffer
 		g, wait := startGate(t, Config{MaxCalls: 1 << 20, Log: slog.New(slog.NewTextHandler(&log, nil))})
 		wantAllAdmitted := func(p Priority) {
@@ -142,7 +141,7 @@ func count(g *Gate, e Entry, p Priority) uint64 {
 }
 
 func TestBriefSpikeIsIgnored(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		g, wait := startGate(t, Config{})
 		wait(time.Second)
 		time.Sleep(gracePeriod - tick)
@@ -155,7 +154,7 @@ func TestBriefSpikeIsIgnored(t *testing.T) {
 }
 
 func TestQueueRespectsContext(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		g, wait := startGate(t, Config{})
 		wait(time.Second)
 		time.Sleep(2 * time.Second)
@@ -205,7 +204,7 @@ func TestMaxCalls(t *testing.T) {
 }
 
 func TestMemoryPressureOverloads(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var parts atomic.Int64
 		parts.Store(95)
 		g, wait := startGate(t, Config{Delay: Never, Memory: func() float64 { return float64(parts.Load()) / 100 }})

@@ -5,6 +5,7 @@ import (
 	"io"
 	"net"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"google.golang.org/grpc"
@@ -13,7 +14,6 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/internal/grpctest"
 )
 
@@ -29,7 +29,7 @@ func TestOnlyStalledConnectionsAreClosed(t *testing.T) {
 		"idle":    {piece, 0, 0},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				network := clustertest.NewNet(1)
 				inner, err := network.Listen("10.0.0.1:80")
 				if err != nil {
@@ -92,7 +92,7 @@ func TestOnlyStalledStreamsAreAborted(t *testing.T) {
 		"writing": {writing: true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				g := NewGate(Config{Writing: func(net.Addr) bool { return c.writing }})
 				handled := make(chan error, 1)
 				conn := dialBubble(t, append(Options(g, func(string) Kind { return Kind{GRPC, Check} }),
@@ -143,7 +143,7 @@ func TestOnlyStalledStreamsAreAborted(t *testing.T) {
 
 // A handler is in flight until it returns, even after an abort. Its panic reaches outer interceptors.
 func TestStreamHandlers(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		g, caught := NewGate(Config{}), make(chan any, 1)
 		recovers := grpc.ChainStreamInterceptor(func(srv any, s grpc.ServerStream, _ *grpc.StreamServerInfo, next grpc.StreamHandler) error {
 			defer func() { caught <- recover() }()

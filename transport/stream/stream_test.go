@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"google.golang.org/grpc"
@@ -11,7 +12,6 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/internal/grpctest"
 	"github.com/noriahq/noria/transport/stream"
 )
@@ -58,7 +58,7 @@ func TestServe(t *testing.T) {
 		"that waits": func(s grpc.ServerStream) error { <-s.Context().Done(); return nil },
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				began, ended := time.Now(), make(chan error, 1)
 				s := open(t, handle, func(srv any, s grpc.ServerStream, _ *grpc.StreamServerInfo, next grpc.StreamHandler) error {
 					err := stream.Serve(s.Context(), func(context.Context) error {
@@ -90,7 +90,7 @@ func TestServeReturns(t *testing.T) {
 		"with a panic": {func() error { panic(errors.New("broken")) }, codes.Internal},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				watching := true
 				err := func() (err error) {
 					defer func() {

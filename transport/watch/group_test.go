@@ -6,11 +6,11 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/watch"
 )
 
@@ -22,7 +22,7 @@ func contextOf(t *testing.T) (context.Context, context.CancelFunc) {
 }
 
 func TestGroupReloadsOnDemand(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var (
 			group watch.Group
 			dir   = t.TempDir()
@@ -92,7 +92,7 @@ func TestGroupReloadsOnDemand(t *testing.T) {
 
 // A Group lists a rejected or missing file until it is valid again, or no longer watched.
 func TestRejected(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var group watch.Group
 		ctx, cancel := contextOf(t)
 		path := filepath.Join(t.TempDir(), "file")

@@ -6,9 +6,9 @@ import (
 	"path/filepath"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/watch"
 )
 
@@ -47,7 +47,7 @@ func TestReplaced(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				r := newFixture(t, "old", "2")
 				if err := put(r.a, "old"); err != nil {
 					t.Fatal(err)
@@ -70,7 +70,7 @@ func TestReplaced(t *testing.T) {
 
 // Kubernetes updates a volume by swapping a single symlink, through which all its files are reached.
 func TestVolume(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t, "", "")
 		dir := t.TempDir()
 		version := func(name, text string) {
@@ -101,7 +101,7 @@ func TestUnreadableFile(t *testing.T) {
 	if os.Getuid() == 0 {
 		t.Skip("root may read all files")
 	}
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t, "1", "2")
 		r.run(t)
 		r.expect(t, "at first", []string{"1|2"}, nil)
@@ -124,7 +124,7 @@ func TestByteOrderMark(t *testing.T) {
 }
 
 func TestRejectedContentsAreRetried(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var (
 			missing  atomic.Bool
 			reported []error

@@ -14,7 +14,6 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/watch"
 )
 
@@ -105,7 +104,7 @@ func (r *fixture) expect(t *testing.T, when string, used, reported []string) {
 
 // A change is used once, and reported once.
 func TestChanges(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t, "1", "2")
 		r.run(t)
 		r.expect(t, "at first", []string{"1|2"}, nil)
@@ -132,7 +131,7 @@ func TestChanges(t *testing.T) {
 
 // A file that disappears is reported once. It is read when it is back, even if it is unchanged.
 func TestGone(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t, "1", "2")
 		r.run(t)
 		r.expect(t, "at first", []string{"1|2"}, nil)
@@ -151,7 +150,7 @@ func TestGone(t *testing.T) {
 }
 
 func TestWaitsForWritesToFinish(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t, "", "")
 		r.run(t)
 		r.expect(t, "at first", []string{"|"}, nil)
@@ -165,7 +164,7 @@ func TestWaitsForWritesToFinish(t *testing.T) {
 
 // Retargeting a symlink, as Kubernetes does, is a change even with equal time and size.
 func TestLinks(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := newFixture(t, "1", "2")
 		dir := t.TempDir()
 		at := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket/testtier"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/internal/timing"
 )
 
@@ -28,7 +27,7 @@ type load struct {
 
 func simulate(t *testing.T, f func(*testing.T, *load)) {
 	t.Helper()
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		l := &load{gate: New(slog.New(slog.DiscardHandler))}
 		f(t, l)
 		if l.gate.inFlight != 0 || l.gate.Queued() != 0 {

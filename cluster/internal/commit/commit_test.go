@@ -5,12 +5,12 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/internal/disk/disktest"
 )
 
@@ -68,7 +68,7 @@ func TestSpendSurvivesFailureOfAllNodes(t *testing.T) {
 		"power loss with always":    {true, 0, (*disktest.FS).AfterPowerLoss},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				c, disks := start(t, test.syncAlways, "a", "b", "c")
 				keys := []string{c.KeyAt("a", "k"), c.KeyAt("b", "k"), c.KeyAt("c", "k")}
 				for i := range 10 * len(keys) {
@@ -105,7 +105,7 @@ func TestFailedSyncRejectsCharge(t *testing.T) {
 		failing string
 	}{{[]string{"a"}, "a"}, {[]string{"a", "b"}, "a"}, {[]string{"a", "b"}, "b"}} {
 		t.Run(fmt.Sprint(test.failing, " of ", len(test.names)), func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				c, disks := start(t, true, test.names...)
 				key := c.KeyAt("a", "k")
 				for _, fails := range []bool{false, true} {

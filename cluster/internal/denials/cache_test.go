@@ -11,7 +11,6 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/limit"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/gossip"
 	"github.com/noriahq/noria/cluster/internal/peers"
 	"github.com/noriahq/noria/cluster/internal/timing"
@@ -78,7 +77,7 @@ func request(text string) bucket.Request {
 // too short only if a smaller request has taken tokens since.
 func TestCachedDenialMatchesHolder(t *testing.T) {
 	for _, text := range []string{"10/s burst 4", "quota 4", "window 4 per 1s", "sliding 4 per 1s", "5/s burst 4 queue 3", "4/s ban 2s"} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			f, rng := newFixture(t), rand.New(rand.NewPCG(1, 0))
 			var admittedAt bucket.Instant
 			for step := range 2000 {
@@ -134,7 +133,7 @@ func TestDenialEndsWhenItMayBeStale(t *testing.T) {
 		},
 	} {
 		for _, isInFlight := range []bool{false, true} {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				f, r := newFixture(t), request("1/h")
 				later := func() {
 					time.Sleep(time.Millisecond)
@@ -160,7 +159,7 @@ func TestDenialCoversOnlyEquivalentRequests(t *testing.T) {
 		"a request ID":  func(r *bucket.Request) { r.ID = "id" },
 		"no cost":       func(r *bucket.Request) { r.Cost = 0 },
 	} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			f, r := newFixture(t), request("1/h")
 			f.check(r)
 			change(&r)
@@ -186,7 +185,7 @@ func TestUncertainDenialIsNotCached(t *testing.T) {
 // After a denial expires, a crowd gets every token, and sends fewer than two requests per token.
 func TestRefreshHoldsBackCrowd(t *testing.T) {
 	for tokens := int64(1); tokens <= 5; tokens++ {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			f, r := newFixture(t), request("1/s burst 5")
 			for range 5 {
 				f.check(r)
@@ -211,7 +210,7 @@ func TestRefreshHoldsBackCrowd(t *testing.T) {
 
 // If a refresh hangs, other callers wait for PeerWait or their own deadline, and then forward.
 func TestWaitForRefreshIsBounded(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f, r := newFixture(t), request("1/s")
 		f.check(r)
 		time.Sleep(time.Second)
@@ -233,7 +232,7 @@ func TestWaitForRefreshIsBounded(t *testing.T) {
 }
 
 func TestDeniedRefreshDoesNotDenySmallerWaiter(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f, small := newFixture(t), request("1/s burst 2")
 		f.check(small)
 		f.check(small)
@@ -250,7 +249,7 @@ func TestDeniedRefreshDoesNotDenySmallerWaiter(t *testing.T) {
 
 // An atomic check is denied by exactly the key that has a denial, even among keys of the same set.
 func TestDenyAny(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f, spent, other := newFixture(t), request("1/h"), request("1/h")
 		for i := 0; other.Key == spent.Key || f.setOf(ring.Hash(other.Key)) != f.setOf(ring.Hash(spent.Key)); i++ {
 			other.Key = strconv.Itoa(i)

@@ -6,10 +6,10 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket/testtier"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/cost"
 )
 
@@ -33,7 +33,7 @@ const (
 // A rollout causes no wrong decision, moves each partition about once, and keeps the holder count.
 func TestDeployment(t *testing.T) {
 	testtier.Long(t)
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := newTestCluster(t, *nodes, *partitions)
 		f.add(1)
 		f.add(f.size - 1)

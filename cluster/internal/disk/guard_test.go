@@ -9,8 +9,6 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
-
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 func create(t *testing.T, g *Guard) *File {
@@ -25,7 +23,7 @@ func create(t *testing.T, g *Guard) *File {
 
 // Nothing overtakes an abandoned write, which keeps its own data. The guard recovers when that write returns.
 func TestHungWrite(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var g Guard
 		f, release, data, began := create(t, &g), make(chan struct{}), []byte("first"), time.Now()
 		g.Intercept(func(string, string) error { <-release; return nil })
@@ -51,7 +49,7 @@ func TestHungWrite(t *testing.T) {
 
 // A large file may take long on a slow disk. Its allowance ends with its sync.
 func TestSlowDiskIsNotHung(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var g Guard
 		f, data := create(t, &g), bytes.Repeat([]byte("abc"), 3<<20)
 		g.Intercept(func(op, _ string) error {

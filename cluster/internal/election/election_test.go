@@ -6,10 +6,10 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/cluster/gossip"
 	"github.com/noriahq/noria/cluster/internal/peers"
@@ -103,7 +103,7 @@ func TestPromotionDelay(t *testing.T) {
 		"voters exited, selected first": {members: "m n o", hadVoters: true, want: recoveryDelay},
 		"voters exited, not selected":   {members: "a b c m", hadVoters: true, want: never},
 	} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			c := newCandidate()
 			c.isLeaving = test.isLeaving
 			if test.hadVoters {
@@ -120,7 +120,7 @@ func TestPromotionDelay(t *testing.T) {
 func TestPromotionNeedsUninterruptedSelection(t *testing.T) {
 	const lacking = "a:holder b:holder m"
 	for between, want := range map[string]time.Duration{lacking + " n": promotionDelay / 2, lacking + " n:holder": promotionDelay} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			c := newCandidate()
 			c.run(lacking, promotionDelay/4)
 			c.run(between, promotionDelay/4)
@@ -132,7 +132,7 @@ func TestPromotionNeedsUninterruptedSelection(t *testing.T) {
 }
 
 func TestSuccessorInheritsSeat(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := newCandidate()
 		c.run("a:holder b:names-m c:holder m", never)
 		if got := c.gossip.Standing(); got != (gossip.Standing{Seat: "b"}) {
@@ -200,7 +200,7 @@ func TestRetirement(t *testing.T) {
 		"the successor accepts": {"a:holder b:holder m:holder n o", true, acceptAfter},
 		"the successor hangs":   {"a:holder b:holder m:holder n o", false, drainTime * 3 / 5},
 	} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			c, members, began := newCandidate(), parseMembers(test.members), time.Now()
 			c.promote(c.gossip, "")
 			c.isLeaving = true

@@ -11,7 +11,6 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/limit"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/gossip"
 	"github.com/noriahq/noria/cluster/internal/peers"
 	"github.com/noriahq/noria/cluster/internal/timing"
@@ -39,7 +38,7 @@ type silentPeer struct{ protocol.Peer }
 func (silentPeer) Ask(a *protocol.Ask) { a.Done(protocol.ErrPeerLost) }
 
 func withNode(t *testing.T, text string, test func(*testing.T, *node)) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		store, storeErr := bucket.NewStore(bucket.StoreConfig{Partitions: 1})
 		directory, err := peers.New(peers.Config{})
 		if err = errors.Join(storeErr, err); err != nil {

@@ -2,9 +2,9 @@ package ledgersync
 
 import (
 	"testing"
+	"testing/synctest"
 	"time"
 
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/internal/reconcile"
 	"github.com/noriahq/noria/cluster/ledger"
 	"github.com/noriahq/noria/cluster/snapshot"
@@ -15,7 +15,7 @@ import (
 
 // A confirmation never waits for the disk, and a saved change is confirmed although later ones are not saved yet.
 func TestConfirmFollowsItsOwnFlush(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		dir, err := snapshot.Open(t.TempDir(), "a", "noria")
 		if err != nil {
 			t.Fatal(err)

@@ -7,10 +7,10 @@ import (
 	"slices"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/cluster/gossip"
 	"github.com/noriahq/noria/cluster/internal/peers"
@@ -101,7 +101,7 @@ func expectEntries(t *testing.T, want int, nodes ...*testNode) {
 
 // A receipt names exactly the members that lack the change. They get it once they are reachable.
 func TestChangesConvergeAfterNetworkPartition(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		a, b, c := newTestNodes()
 		startNodes(t, a, b, c)
 		c.isCut.Store(true)
@@ -121,7 +121,7 @@ func TestChangesConvergeAfterNetworkPartition(t *testing.T) {
 // If no copy is complete, a starting node needs all of them. It serves without a silent member after
 // maxLedgerWait, but others cannot rely on its copy until that member responds.
 func TestStartWaitsForAllCopies(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		a, b, c := newTestNodes()
 		b.store.merge([]ledger.Entry{{Key: "b"}})
 		c.store.merge([]ledger.Entry{{Key: "c"}})
@@ -149,7 +149,7 @@ func TestStartWaitsForAllCopies(t *testing.T) {
 
 // A leaving node accepts no changes, and waits until a member that stays has its own.
 func TestHandOverNeedsStayingMember(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		a, b, c := newTestNodes()
 		startNodes(t, a, b, c)
 		b.isLeaving.Store(true)
@@ -270,7 +270,7 @@ func TestOnlyIncompleteCopiesInheritDistrust(t *testing.T) {
 func TestRestartDistrustsLedger(t *testing.T) {
 	path := t.TempDir()
 	for _, want := range []error{nil, errLedgerStale} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			dir := orPanic(snapshot.Open(path, "a", "noria"))
 			defer dir.Close()
 			s := New(Config{Dir: dir})

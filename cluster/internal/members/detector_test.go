@@ -15,7 +15,6 @@ import (
 
 	"github.com/noriahq/noria/cluster/clock"
 
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/cluster/gossip"
 	"github.com/noriahq/noria/cluster/internal/timing"
@@ -196,7 +195,7 @@ func TestVerdicts(t *testing.T) {
 		"host is lost": {ports{drops, drops, drops}, protocol.ErrPeerSilent, verdicts{excluded: true}},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				w := newFixture(t, tc.ports)
 				read := func() verdicts {
 					a := w.Assess(w.members, nil, "b")
@@ -234,7 +233,7 @@ func TestVerdicts(t *testing.T) {
 // A member that is stalled or overloaded gets no relay, no report, and few probes.
 func TestOverloadIsNotABrokenLink(t *testing.T) {
 	for _, period := range []time.Duration{time.Millisecond, 350 * time.Millisecond, 900 * time.Millisecond, 3 * time.Second, time.Hour} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			w := newFixture(t, ports{stalls(period), stalls(period), open})
 			for range 200 {
 				w.failFor(100*time.Millisecond, protocol.ErrPeerSilent)
@@ -250,7 +249,7 @@ func TestOverloadIsNotABrokenLink(t *testing.T) {
 }
 
 func TestSlowMemberIsNotProbed(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		w := newFixture(t, ports{open, open, open})
 		for range 50 {
 			w.failFor(200*time.Millisecond, protocol.ErrPeerSilent)
@@ -264,7 +263,7 @@ func TestSlowMemberIsNotProbed(t *testing.T) {
 
 // A closed connection is probed regardless.
 func TestBusyMemberIsNotProbed(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		w := newFixture(t, ports{drops, open, open})
 		w.with(func(s *fixtureState) { s.isSlow = true })
 		w.failFor(5*time.Second, protocol.ErrPeerSilent)
@@ -277,7 +276,7 @@ func TestBusyMemberIsNotProbed(t *testing.T) {
 			t.Error("no relay is used after the evidence has ended")
 		}
 	})
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		w := newFixture(t, ports{rejectsCertificate, open, open})
 		w.with(func(s *fixtureState) { s.isSlow = true })
 		w.failFor(time.Second, protocol.ErrPeerRefused)
@@ -288,7 +287,7 @@ func TestBusyMemberIsNotProbed(t *testing.T) {
 }
 
 func TestProbesOfLiveMemberAreRateLimited(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		w := newFixture(t, ports{open, open, open})
 		w.failFor(time.Second, protocol.ErrPeerLost)
 		if w.snapshot().probes == 0 || w.snapshot().probes > 11 {
@@ -301,7 +300,7 @@ func TestProbesOfLiveMemberAreRateLimited(t *testing.T) {
 // until gossip drops that.
 func TestExitVerdict(t *testing.T) {
 	for expected, relayed := range map[time.Duration]port{100 * time.Millisecond: rejects, 250 * time.Millisecond: drops} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			w, began := newFixture(t, ports{rejects, relayed, drops}), time.Now()
 			w.OnError(w.b, protocol.ErrPeerLost)
 			<-w.Changed()
@@ -318,7 +317,7 @@ func TestExitVerdict(t *testing.T) {
 
 // A dead process's last message can make gossip list it again. Only a response withdraws the verdict.
 func TestLateGossipDoesNotReviveExitedMember(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		for _, isAlive := range []bool{false, true} {
 			w := newFixture(t, ports{rejects, rejects, drops})
 			w.failFor(time.Second, syscall.ECONNREFUSED)
@@ -340,7 +339,7 @@ func TestLateGossipDoesNotReviveExitedMember(t *testing.T) {
 // must not leave the verdict to that relay, which may be exiting too.
 func TestExitTogetherWithRelay(t *testing.T) {
 	for rounds, expected := range map[int]bool{1: true, minRounds: false} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			w := newFixture(t, ports{rejects, open, drops})
 			for w.links.state(runOf(w.b)).rounds < rounds {
 				w.failFor(10*time.Millisecond, syscall.ECONNREFUSED)
@@ -356,7 +355,7 @@ func TestExitTogetherWithRelay(t *testing.T) {
 
 // Behind a rejecting link, the loss of the relay is not the member's exit. A refusal that the relay sees is.
 func TestExitBehindRelay(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		w := newFixture(t, ports{rejects, open, drops})
 		w.failFor(time.Second, syscall.ECONNREFUSED)
 		w.set(ports{rejects, breaks, drops})
@@ -399,7 +398,7 @@ func TestDNSEvidence(t *testing.T) {
 		"responds through a relay": {ports{drops, open, drops}, all, rest, nil, false},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				w := newFixture(t, tc.ports)
 				w.with(func(s *fixtureState) { s.listed = tc.before })
 				time.Sleep(time.Minute)
@@ -432,7 +431,7 @@ func TestUnlistedMemberWithOpenConnection(t *testing.T) {
 		"killed behind a sidecar":   {endsAfter(0, io.EOF), 6 * time.Second},
 		"vanished behind a sidecar": {endsAfter(10*time.Second, io.EOF), 15 * time.Second},
 	} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			w := newFixture(t, ports{drops, drops, drops})
 			w.with(func(s *fixtureState) { s.listed = []string{"a", "b", "c"} })
 			time.Sleep(time.Minute)
@@ -471,7 +470,7 @@ func TestExitOfAbsentMember(t *testing.T) {
 			after: func(s *fixtureState) { s.ports = ports{rejects, drops, rejects} },
 		},
 	} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			w := newFixture(t, paused)
 			if tc.before != nil {
 				tc.before(w)
@@ -495,7 +494,7 @@ func TestExitOfAbsentMember(t *testing.T) {
 
 // b may have handed off to h behind a network partition, so its exit counts only in a view with h.
 func TestSuccessorIsFoundBeforeExit(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		w, h := newFixture(t, ports{rejects, rejects, rejects}), gossip.Member{ID: "h", Boot: 1}
 		w.with(func(s *fixtureState) { s.findable = []gossip.Member{h} })
 		w.loseB()
@@ -546,7 +545,7 @@ func TestEightRecordsAreNoEvidence(t *testing.T) {
 }
 
 func TestGracePeriodIsBounded(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		w, began := newFixture(t, ports{}), time.Now()
 		if got := w.Assess(w.withoutB(), w.members, "").Members; !slices.Equal(got, w.withoutB()) {
 			t.Errorf("the members are %v, expected them without the silent b", got)
@@ -564,7 +563,7 @@ func TestGracePeriodIsBounded(t *testing.T) {
 // A draining holder is the busiest node, and still has buckets to hand off.
 func TestGracePeriodOfLeavers(t *testing.T) {
 	for _, isGateway := range []bool{false, true} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			w := newFixture(t, ports{drops, drops, drops})
 			w.b.Draining, w.b.Gateway = true, isGateway
 			w.with(func(s *fixtureState) { s.isHeard = true })

@@ -11,7 +11,6 @@ import (
 
 	"github.com/noriahq/noria/cluster/clock"
 
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/gossip"
 	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
@@ -38,7 +37,7 @@ func (n *fakeGossip) Meet(context.Context, string) error {
 }
 
 func TestFirstNodeWaitsForOthers(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		j, began := NewJoiner(JoinerConfig{Self: "a", CanFind: true, Log: slog.New(slog.DiscardHandler)}), time.Now()
 		go j.Join(t.Context(), new(fakeGossip))
 		<-j.Joined()
@@ -73,7 +72,7 @@ func (b *slowMember) Meet(ctx context.Context, addr string) error {
 }
 
 func TestSlowMemberIsRejoined(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var b slowMember
 		j := NewJoiner(JoinerConfig{
 			Self: "a", Transport: &b, Log: slog.New(slog.DiscardHandler), MayRejoin: func(ring.Member) bool { return true },
@@ -92,7 +91,7 @@ func TestSlowMemberIsRejoined(t *testing.T) {
 
 // A node looks for a gone member only while it may, and until that member is forgotten.
 func TestRejoin(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var n fakeGossip
 		var may atomic.Bool
 		j := NewJoiner(JoinerConfig{

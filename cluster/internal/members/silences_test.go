@@ -5,9 +5,9 @@ import (
 	"fmt"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/internal/timing"
 	"github.com/noriahq/noria/cluster/protocol"
 )
@@ -39,7 +39,7 @@ func (w *fixture) awaitExclusion(t *testing.T) {
 // Holders and gateways drop a holder at the same time after their last contact, and do not take it for exited.
 func TestSilentHolderLeavesView(t *testing.T) {
 	for isGateway, heartbeat := range map[bool]time.Duration{false: timing.Fence / timing.HeartbeatsPerFence, true: timing.GatewayHeartbeat} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			w := newFixture(t, lostHost)
 			w.members[0].Gateway = isGateway
 			w.Assess(w.members, nil, "")
@@ -88,7 +88,7 @@ func TestSilenceThatExcludesNobody(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				w := newFixture(t, lostHost)
 				t.Cleanup(func() { time.Sleep(time.Second) }) // a late probe must end within the bubble
 				prepare(w)
@@ -117,7 +117,7 @@ func TestFrozenAndBusyHolders(t *testing.T) {
 		"late long before":      {wasHeard: true, lateResponse: timing.MaxSilence + 2*suspectPause, isExcluded: true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				w := newFixture(t, lostHost)
 				w.with(func(s *fixtureState) { s.isHeard, s.connection = tc.wasHeard, drops })
 				if tc.lateResponse > 0 {
@@ -142,7 +142,7 @@ func TestFrozenAndBusyHolders(t *testing.T) {
 }
 
 func TestResponseDuringProbeEndsSilence(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		w := newFixture(t, lostHost)
 		w.OnError(w.b, protocol.ErrPeerSilent)
 		time.Sleep(time.Second)
@@ -163,7 +163,7 @@ func TestSilentHolderReturns(t *testing.T) {
 	for name, route := range routes {
 		for changes := range 1 << 3 {
 			t.Run(fmt.Sprintf("%s/%03b", name, changes), func(t *testing.T) {
-				bubble.Test(t, func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
 					w := newFixture(t, lostHost)
 					w.awaitExclusion(t)
 					w.with(func(s *fixtureState) {
@@ -182,7 +182,7 @@ func TestSilentHolderReturns(t *testing.T) {
 
 // Once gossip has dropped a holder, its earlier silence does not delay its return, and costs no more probes.
 func TestGossipEndsSilence(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		w := newFixture(t, lostHost)
 		w.awaitExclusion(t)
 		w.Assess(w.withoutB(), nil, "")

@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/cluster/internal/disk/disktest"
 	"github.com/noriahq/noria/cluster/internal/timing"
@@ -70,7 +69,7 @@ func TestCommit(t *testing.T) {
 }
 
 func TestRecordIsWrittenInATickAndSyncedInASecond(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		s := loadInMemory(t.Context(), t)
 		go s.WriteJournal(t.Context())
 		go s.SyncJournal(t.Context())
@@ -90,7 +89,7 @@ func TestRecordIsWrittenInATickAndSyncedInASecond(t *testing.T) {
 
 // A failed background fsync rejects commits until a snapshot, which does not wait for its interval.
 func TestFailedSyncIsRepaired(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		s := loadInMemory(t.Context(), t)
 		go s.WriteJournal(t.Context())
 		go s.SyncJournal(t.Context())
@@ -135,7 +134,7 @@ func TestNoSaveAfterInterruptedLoadOrPanic(t *testing.T) {
 }
 
 func TestVoteCountsOnlyOnceSaved(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		s := loadInMemory(t.Context(), t)
 		f, _ := OpenVoterFile(s.config.Dir, slog.New(slog.DiscardHandler))
 		var saved atomic.Uint64

@@ -7,13 +7,11 @@ import (
 	"testing/synctest"
 
 	"github.com/google/go-cmp/cmp"
-
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 // Find sees every line once, both earlier and later ones, and returns when the log ends.
 func TestLogFind(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		l := newLog(10)
 		_, _ = l.Write([]byte("one\ntw")) // Write of a Log never fails
 		var seen []string
@@ -43,7 +41,7 @@ func TestLogFind(t *testing.T) {
 
 // Find returns when the process or the context has ended.
 func TestLogFindEnds(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		l := newLog(10)
 		ctx, cancel := context.WithCancel(t.Context())
 		cancel()

@@ -6,11 +6,10 @@ import (
 	"slices"
 	"strconv"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/cluster/clock"
-
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 // The schedule is exact, even if the rate does not divide a second, and after a long time.
@@ -64,7 +63,7 @@ func TestErrorKinds(t *testing.T) {
 
 // A late pacer still yields every request, with its original due time.
 func TestStride(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		p := Pacer{Began: time.Now(), For: time.Second, Schedule: Even(10), First: 1, Stride: 3}
 		var dues, starts []int64
 		for p.Next(t.Context()) {
@@ -79,7 +78,7 @@ func TestStride(t *testing.T) {
 
 // After Lap, the next request of a closed loop begins where the last one ended. Without Lap it begins in Next.
 func TestLap(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		p := Pacer{Began: time.Now(), For: time.Hour, Requests: 4}
 		var took []time.Duration
 		for p.Next(t.Context()) {

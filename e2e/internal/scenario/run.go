@@ -12,11 +12,11 @@ import (
 	"slices"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -38,7 +38,7 @@ const (
 // between runs, and so do their histories.
 func Run(t *testing.T, s Script, log *slog.Logger) *History {
 	h := &History{Setup: s.Setup, Placements: map[string][]Placement{}}
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		time.Sleep(24 * time.Hour) // a bubble begins at the instant from which the core counts its eras
 		r := &runner{
 			history: h, log: log, dir: t.TempDir(), net: clustertest.NewNet(1), latest: map[string]*process{},

@@ -8,11 +8,11 @@ import (
 	"net/http/httptest"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/gateway/demo"
 	"github.com/noriahq/noria/transport/gateway/llm"
 )
@@ -114,7 +114,7 @@ func TestMaxTokens(t *testing.T) {
 }
 
 func TestStream(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		const body = `{"model":"m","stream":true}`
 		begin := time.Now()
 		res := post(t, demo.Config{}, "/v1/chat/completions", body, "X-Demo-Pieces", "5", "X-Demo-Pace", "300ms")
@@ -136,7 +136,7 @@ func TestStream(t *testing.T) {
 }
 
 func TestStopsOnDisconnect(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		for _, c := range calls() {

@@ -11,11 +11,11 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/bucket/testtier"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/gateway/identity"
 )
 
@@ -155,7 +155,7 @@ func TestClaimLists(t *testing.T) {
 func TestRotationWithSameKid(t *testing.T) {
 	testtier.Slow(t)
 	for _, kid := range []string{"same", ""} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			old, next, forger := newEd(kid), newEd(kid), newEd(kid)
 			i := newIssuer(t, jwks(old))
 			f := newFinder(t, i.config(new(logBuffer)))

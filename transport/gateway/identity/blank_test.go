@@ -2,10 +2,10 @@ package identity_test
 
 import (
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket/policy"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/gateway/identity"
 )
 
@@ -23,7 +23,7 @@ func TestLastKeyIsRevoked(t *testing.T) {
 	for _, left := range []string{
 		"", "\n", "keys:\n", "keys:\r\n", "\ufeff", "# kim has left\n", "---\n", "keys:\n  # - id: kim\n", "keys: ~\n",
 	} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			var l logBuffer
 			c, path := keyConfig(t, &l)
 			f := newFinder(t, c)
@@ -44,7 +44,7 @@ func TestLastKeyIsRevoked(t *testing.T) {
 
 // No caller is rejected while the file is truncated and rewritten.
 func TestTruncatedKeyFile(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c, path := keyConfig(t, new(logBuffer))
 		f := newFinder(t, c)
 		run(t, f)
@@ -63,7 +63,7 @@ func TestTruncatedKeyFile(t *testing.T) {
 
 // Policy reloads neither extend the grace period nor apply it to another file.
 func TestBlankKeyFileAtReload(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c, path := keyConfig(t, new(logBuffer))
 		c.Before = newFinder(t, c)
 		elsewhere := c

@@ -8,10 +8,10 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket/policy"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/gateway/identity"
 )
 
@@ -99,7 +99,7 @@ func TestEd25519IsAliasOfEdDSA(t *testing.T) {
 
 // Each is logged once, with the reason and without its secret.
 func TestDroppedKeysAreLogged(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var l logBuffer
 		set := jwks(
 			newEd("fine"), newRSA("enc").withFields(object{"use": "enc"}), newEd("curve").withFields(object{"crv": "Ed448"}),

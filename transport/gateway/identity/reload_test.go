@@ -11,12 +11,12 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/gateway/identity"
 	"github.com/noriahq/noria/transport/watch"
 )
@@ -66,7 +66,7 @@ func authenticates(t *testing.T, f *identity.Finder, secret string) bool {
 
 // Changes apply within seconds. An invalid file keeps the old keys and logs one error.
 func TestKeyFileChanges(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var l logBuffer
 		path := writeTempFile(t, "keys.yaml", []byte(keysOf("one", "kim", "two", "tom")))
 		f := newFinder(t, identity.Config{Identities: policy.Identities{Keys: &policy.Keys{File: path}}, Logger: l.logger()})
@@ -93,7 +93,7 @@ func TestKeyFileChanges(t *testing.T) {
 
 // Removing a key invalidates even its cached tokens.
 func TestKeySetFileChanges(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		old, next := newEd("old"), newEd("next")
 		path := writeTempFile(t, "jwks.json", jwks(old))
 		f := newFinder(t, identity.Config{
@@ -116,7 +116,7 @@ func TestKeySetFileChanges(t *testing.T) {
 
 // A cached token's Namesake (same ID as an API key) follows the key file.
 func TestNamesakeChanges(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		s, path := newEd("d"), writeTempFile(t, "keys.yaml", []byte(keysOf("one", "tom")))
 		f := newFinder(t, identity.Config{Now: func() time.Time { return noon }, Identities: policy.Identities{
 			Keys: &policy.Keys{File: path}, JWT: &policy.JWT{JWKSFile: writeTempFile(t, "jwks.json", jwks(s))},
@@ -186,7 +186,7 @@ func longLivedToken(s signer) string {
 }
 
 func TestFirstRequestsShareOneFetch(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		s := newEd("d")
 		i := newIssuer(t, nil)
 		i.setHandler(func(w http.ResponseWriter, _ *http.Request) {
@@ -212,7 +212,7 @@ func TestFirstRequestsShareOneFetch(t *testing.T) {
 
 // A new key works immediately, and a removed one stops working after a refresh.
 func TestRotation(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		old, next := newEd("old"), newEd("next")
 		i := newIssuer(t, jwks(old))
 		f := newFinder(t, i.config(new(logBuffer)))
@@ -238,7 +238,7 @@ func TestRotation(t *testing.T) {
 }
 
 func TestUnknownKidsAreThrottled(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		s := newEd("d")
 		i := newIssuer(t, jwks(s))
 		f := newFinder(t, i.config(new(logBuffer)))
@@ -280,7 +280,7 @@ func TestIssuerFails(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				var l logBuffer
 				s := newEd("d")
 				i := newIssuer(t, jwks(s))
@@ -312,7 +312,7 @@ func TestIssuerFails(t *testing.T) {
 
 // Before the first fetch, well-formed tokens get ErrUnavailable after a short wait.
 func TestNoKeysYet(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		i := newIssuer(t, nil)
 		i.setHandler(func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() })
 		f := newFinder(t, i.config(new(logBuffer)))
@@ -341,7 +341,7 @@ func TestNoKeysYet(t *testing.T) {
 }
 
 func TestReloadReusesKeysOfSameURL(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		s := newEd("d")
 		i := newIssuer(t, jwks(s))
 		first := newFinder(t, i.config(new(logBuffer)))

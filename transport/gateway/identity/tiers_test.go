@@ -4,12 +4,12 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/noriahq/noria/bucket/policy"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/gateway/identity"
 )
 
@@ -48,7 +48,7 @@ func TestUnknownTierWarnings(t *testing.T) {
 
 // Key file tiers are logged at startup and reload, and token tiers on first use.
 func TestUnknownTiersLogged(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var l logBuffer
 		signer, path := newEd("k"), writeTempFile(t, "keys.yaml", []byte(tiered("Pro")))
 		f := newFinder(t, identity.Config{Logger: l.logger(), Now: func() time.Time { return noon }, Identities: policy.Identities{

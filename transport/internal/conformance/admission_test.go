@@ -10,9 +10,9 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"github.com/noriahq/noria/bucket/policy"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/middleware"
 	"github.com/noriahq/noria/transport/middleware/rules"
 	"github.com/noriahq/noria/transport/noria"
@@ -129,7 +129,7 @@ func TestAdmissionAgreesAcrossEntryPoints(t *testing.T) {
 	} {
 		for name, open := range entryPoints() {
 			t.Run(scenario+"/"+name, func(t *testing.T) {
-				bubble.Test(t, func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
 					h := open(t, noriatest.Start(t))
 					for i, s := range steps {
 						method, target, _ := strings.Cut(s.request, " ")

@@ -10,11 +10,11 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 
 	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/auth"
 	"github.com/noriahq/noria/transport/gateway"
 	"github.com/noriahq/noria/transport/middleware"
@@ -120,7 +120,7 @@ routes:
 	}
 	for name, open := range policyHandlers(text) {
 		t.Run(name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				var log syncLog
 				h, err := open(t.Context(), clustertest.Start(t, "a").Node("a"), slog.New(slog.NewTextHandler(&log, nil)))
 				if err != nil {

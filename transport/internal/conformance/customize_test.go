@@ -6,10 +6,10 @@ import (
 	"net/http/httptest"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/auth"
 	"github.com/noriahq/noria/transport/gateway"
 	"github.com/noriahq/noria/transport/middleware"
@@ -49,7 +49,7 @@ func sendAs(h http.Handler, target string, headers ...string) *httptest.Response
 }
 
 func TestIdentityHeadersAndCustomRejections(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		n, p := clustertest.Start(t, "a").Node("a"), must(policy.Parse("noria.yaml", []byte(customPolicy), nil))
 		echo := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { r.Header.Clone().Write(w) })
 		r := must(rules.OpenBytes(t.Context(), n, "noria.yaml", []byte(customPolicy)))

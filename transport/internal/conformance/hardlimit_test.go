@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	commonpb "github.com/envoyproxy/go-control-plane/envoy/extensions/common/ratelimit/v3"
@@ -16,7 +17,6 @@ import (
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/api"
 	"github.com/noriahq/noria/transport/auth"
 	"github.com/noriahq/noria/transport/gateway"
@@ -74,7 +74,7 @@ func quotaFrontends(t *testing.T, n *cluster.Node) map[string]requestFunc {
 
 // While two of five nodes are paused, only protocols that are not durable reopen a spent quota.
 func TestPauseReopensNoQuota(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a", "b", "c", "d", "e")
 		frontends := quotaFrontends(t, c.Node("a"))
 		for _, send := range frontends {
@@ -108,7 +108,7 @@ func TestPauseReopensNoQuota(t *testing.T) {
 
 // Without a quorum, 429 still means that a bucket lacks tokens, and a quota's error names the fix.
 func TestUnknownSpendIsUnavailable(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a", "b", "c")
 		c.Cut("a")
 		time.Sleep(10 * time.Second)

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"log/slog"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	commonpb "github.com/envoyproxy/go-control-plane/envoy/extensions/common/ratelimit/v3"
@@ -14,7 +15,6 @@ import (
 	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/gubernator"
 	pb "github.com/noriahq/noria/transport/gubernatorpb"
 	"github.com/noriahq/noria/transport/middleware"
@@ -94,7 +94,7 @@ descriptors:
 
 // Flooding one limit with keys must not affect new callers of another limit with the same rate.
 func TestKeyFloodIsIsolatedPerLimit(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.StartWith(t, clustertest.Setup{Config: func(c *cluster.Config) { c.LimitKeys = 10 }}, "a")
 		for name, take := range takeFuncsByAPI(t, c.Node("a")) {
 			for i := range 20 {

@@ -15,6 +15,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	commonpb "github.com/envoyproxy/go-control-plane/envoy/extensions/common/ratelimit/v3"
@@ -27,7 +28,6 @@ import (
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/cluster"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/api"
 	"github.com/noriahq/noria/transport/auth"
 	"github.com/noriahq/noria/transport/client"
@@ -66,7 +66,7 @@ func TestPortOperations(t *testing.T) {
 		{"Gubernator/drain", gubernatorDrain, "0 left"},
 	} {
 		t.Run(op.name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				if got := op.run(t, noriatest.Start(t).Node()); got != op.want {
 					t.Errorf("got %q, want %q", got, op.want)
 				}
@@ -107,7 +107,7 @@ func TestMiddlewareOperations(t *testing.T) {
 				continue
 			}
 			t.Run(op.name+"/"+kind, func(t *testing.T) {
-				bubble.Test(t, func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
 					var log syncLog
 					got := op.run(t, open(t), slog.New(slog.NewTextHandler(&log, nil)))
 					for _, m := range missing.FindAllStringSubmatch(log.String(), -1) {
@@ -124,7 +124,7 @@ func TestMiddlewareOperations(t *testing.T) {
 
 // After its node ends, a Fleet's local buckets start empty, even if a late cost creates them.
 func TestLateCostAfterCloseGrantsNothing(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := noriatest.Start(t)
 		r := bucket.Request{Key: "k", Limit: tenADay(), Cost: 1}
 		if err := cmp.Or(f.Close(), f.Charge(t.Context(), r)); err != nil {

@@ -6,9 +6,9 @@ import (
 	"net/http/httptest"
 	"strings"
 	"testing"
+	"testing/synctest"
 
 	"github.com/noriahq/noria/bucket/policy"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/auth"
 	"github.com/noriahq/noria/transport/gateway"
 	"github.com/noriahq/noria/transport/noria"
@@ -66,7 +66,7 @@ func TestOnlyPOSTIsRejectedWithin200(t *testing.T) {
 	}
 	for name, open := range rejectingEntryPoints() {
 		t.Run(name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				h := open(t, noriatest.Start(t))
 				addresses := 0
 				status := func(r *http.Request, key string, isNewAddress bool) int {

@@ -5,6 +5,7 @@ import (
 	"net/http/httptest"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	commonpb "github.com/envoyproxy/go-control-plane/envoy/extensions/common/ratelimit/v3"
@@ -12,7 +13,6 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/api"
 	"github.com/noriahq/noria/transport/middleware"
 	"github.com/noriahq/noria/transport/rls"
@@ -29,7 +29,7 @@ func startConverged(t *testing.T) *clustertest.Cluster {
 
 // A limit is skipped when another one has a cached denial.
 func TestSkippedLimitHasNoHeader(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := startConverged(t)
 		n, spent, once := c.Node("a"), c.KeyAt("b", "spent"), bucket.MustParseLimit("1/d")
 		limit := must(middleware.HTTP(middleware.Config{Checker: n}, func(*http.Request) ([]middleware.Met, error) {
@@ -59,7 +59,7 @@ func TestSkippedLimitHasNoHeader(t *testing.T) {
 func TestSkippedLimitIsNotEmptyForEnvoy(t *testing.T) {
 	const text = `{domain: d, descriptors: [{key: fresh, rate_limit: {unit: day, requests_per_unit: 10}},
   {key: spent, rate_limit: {unit: day, requests_per_unit: 1}}]}`
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := startConverged(t)
 		rules := must(descriptors.Parse(descriptors.File{Name: "d.yaml", Text: []byte(text)}))
 		of := func(key string) *commonpb.RateLimitDescriptor {

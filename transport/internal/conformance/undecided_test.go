@@ -14,6 +14,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	commonpb "github.com/envoyproxy/go-control-plane/envoy/extensions/common/ratelimit/v3"
@@ -28,7 +29,6 @@ import (
 	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/api"
 	"github.com/noriahq/noria/transport/auth"
 	"github.com/noriahq/noria/transport/client"
@@ -112,7 +112,7 @@ func distinctResponses(t *testing.T, send requestFunc, timeout time.Duration) []
 func forEachFrontend(t *testing.T, fault func(*clustertest.Cluster), timeout time.Duration, want func(frontend) []string) {
 	for name, p := range frontends() {
 		t.Run(name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				c := clustertest.Start(t, "a", "b", "c")
 				send := p.open(t, c.Node("a"))
 				fault(c)
@@ -151,7 +151,7 @@ func TestOnLostDecidesWithoutQuorum(t *testing.T) {
 }
 
 func TestDegradedAdmissionReportsOnlyOwnCost(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a", "b", "c")
 		n := c.Node("a")
 		c.Cut("a")
@@ -171,7 +171,7 @@ func TestDegradedAdmissionReportsOnlyOwnCost(t *testing.T) {
 
 func TestStalledHolderDoesNotBlockStream(t *testing.T) {
 	testtier.Slow(t)
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a", "b", "c")
 		send := openClient(client.Config{NoLeases: true})(t, c.Node("a"))
 		silent, healthy := c.KeyAt("c", "silent"), c.KeyAt("b", "healthy")
@@ -190,7 +190,7 @@ func TestStalledHolderDoesNotBlockStream(t *testing.T) {
 }
 
 func TestStalledHolderDoesNotCauseShedding(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a", "b", "c")
 		n := c.Node("a")
 		gate := shed.NewGate(shed.Config{MaxCalls: 10, Waiting: n.Waiting})

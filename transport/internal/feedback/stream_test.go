@@ -6,9 +6,9 @@ import (
 	"strings"
 	"testing"
 	"testing/iotest"
+	"testing/synctest"
 	"time"
 
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/schedule"
 )
 
@@ -74,7 +74,7 @@ func TestOutputBeforeLateError(t *testing.T) {
 // After the wait, held bytes are available immediately, and the pending read is neither lost nor leaked.
 func TestHoldStreamTimesOut(t *testing.T) {
 	for _, rest := range []string{"", limitError + "}\n\n"} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			r, w := io.Pipe()
 			go func() { _, _ = io.WriteString(w, "data: {") }()
 			res, isLate := streamOf(r), false

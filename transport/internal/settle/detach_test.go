@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket/httpstatus"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/internal/ratelog"
 	"github.com/noriahq/noria/transport/internal/verdict"
 )
@@ -30,7 +29,7 @@ func TestDetach(t *testing.T) {
 		"too many":                      {"401", maxDetached, second, never, never, second},
 		"successes count":               {"2xx", 0, second, never, never, second},
 	} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			s := New(partitionedLimiter{}.Settle, ratelog.New(slog.New(slog.DiscardHandler)))
 			s.detached.Store(c.others)
 			count, err := httpstatus.Parse(c.count)

@@ -5,10 +5,10 @@ import (
 	"errors"
 	"log/slog"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/internal/ratelog"
 )
 
@@ -35,7 +35,7 @@ func TestRetriesThroughGrace(t *testing.T) {
 		outage  time.Duration
 		givenUp uint64
 	}{{"quota 100", 10 * time.Minute, 0}, {"quota 100", 11 * time.Minute, 1}, {"concurrency 5", time.Minute, 1}} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			k := New(partitionedLimiter{heals: time.Now().Add(tt.outage)}.Settle, ratelog.New(slog.New(slog.DiscardHandler)))
 			for _, key := range []string{"near", "far"} {
 				r := bucket.Request{Key: key, ID: "id", Limit: bucket.MustParseLimit(tt.limit), Reserve: 20 * time.Second}

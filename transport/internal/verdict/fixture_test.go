@@ -15,7 +15,6 @@ import (
 	"github.com/noriahq/noria/bucket/limit"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/schedule"
 	"github.com/noriahq/noria/transport/internal/capability"
 	"github.com/noriahq/noria/transport/internal/problem"
@@ -34,7 +33,7 @@ type fixture struct {
 }
 
 func withNode(t *testing.T, test func(*fixture)) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.StartWith(t, clustertest.Setup{Config: func(c *cluster.Config) {
 			c.Ring.Partitions, c.Ring.VirtualNodes = 64, 16
 		}}, "a")

@@ -8,8 +8,8 @@ import (
 	"net/http/httptest"
 	"strings"
 	"testing"
+	"testing/synctest"
 
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/callers"
 	"github.com/noriahq/noria/transport/middleware"
 	"github.com/noriahq/noria/transport/noria"
@@ -39,7 +39,7 @@ func (s service) admin(want int, method, path, body string, headers ...string) [
 }
 
 func TestChangesApplyAtEveryNode(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		fleets, file := noriatest.StartN(t, 2), writePolicy(t, text)
 		a, b := open(t.Context(), t, fleets[0], file), open(t.Context(), t, fleets[1], file)
 		var made callers.NewKey
@@ -56,7 +56,7 @@ func TestChangesApplyAtEveryNode(t *testing.T) {
 }
 
 func TestAdminNeedsToken(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		s := open(t.Context(), t, noriatest.Start(t), writePolicy(t, text))
 		for _, bad := range []string{"", " \n", "short", token + " read-only"} {
 			if h, err := s.Admin(bad); h != nil || !errors.Is(err, middleware.ErrConfig) {
@@ -76,7 +76,7 @@ func TestAdminNeedsToken(t *testing.T) {
 
 // After a failed start, the policy's files still apply, and the admin handler is unavailable.
 func TestFleetWithoutNode(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		failed, err := noria.Start(t.Context(), noria.Config{Listen: "no address", Logger: slog.New(slog.DiscardHandler)})
 		defer failed.Close()
 		if !errors.Is(err, noria.ErrStopped) {

@@ -13,10 +13,10 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/gateway/identity"
 	"github.com/noriahq/noria/transport/middleware"
 	"github.com/noriahq/noria/transport/middleware/rules"
@@ -121,7 +121,7 @@ func (s service) expect(path, key string, statuses ...int) {
 }
 
 func TestNodesShareLimits(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		fleets, file := noriatest.StartN(t, 2), writePolicy(t, text)
 		a, b := open(t.Context(), t, fleets[0], file), open(t.Context(), t, fleets[1], file)
 		a.expect("/api", "", 200)
@@ -133,7 +133,7 @@ func TestNodesShareLimits(t *testing.T) {
 }
 
 func TestReloadKeepsLastValidPolicy(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		fleet, file := &loggingFleet{Fleet: noriatest.Start(t)}, writePolicy(t, text)
 		s := open(t.Context(), t, fleet, file)
 		s.expect("/api", "password", 200, 200, 200, 429)
@@ -164,7 +164,7 @@ func TestReloadKeepsLastValidPolicy(t *testing.T) {
 }
 
 func TestFilesReloadUntilContextEnds(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		fleet, file := &loggingFleet{Fleet: noriatest.Start(t)}, writePolicy(t, text)
 		ctx, cancel := context.WithTimeout(t.Context(), reloadTime+time.Second)
 		defer cancel()
@@ -184,7 +184,7 @@ func TestFilesReloadUntilContextEnds(t *testing.T) {
 }
 
 func TestUnroutedRequestsAreRejected(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		fleet := noriatest.Start(t)
 		for _, anonymous := range []string{"deny", "allow"} {
 			s := open(t.Context(), t, fleet, writePolicy(t, strings.Replace(text, "allow", anonymous, 1)))
@@ -198,7 +198,7 @@ func TestUnroutedRequestsAreRejected(t *testing.T) {
 }
 
 func TestOpenRejectsInvalidPolicies(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		fleet := noriatest.Start(t)
 		if _, err := rules.Open(t.Context(), fleet, "missing.yaml"); !errors.Is(err, middleware.ErrConfig) || !errors.Is(err, fs.ErrNotExist) {
 			t.Errorf("a missing file: %v", err)
@@ -219,7 +219,7 @@ func TestOpenRejectsInvalidPolicies(t *testing.T) {
 }
 
 func TestRequestCarriesLimitSettings(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		s := open(t.Context(), t, noriatest.Start(t), writePolicy(t, text))
 		met, err := s.StrictLimits(httptest.NewRequest(http.MethodGet, "/api", http.NoBody))
 		if err != nil || len(met) != 2 || met[0].Request.OnLost != bucket.Deny || met[0].Request.Cost != 1 || !met[1].Shadow {
@@ -230,7 +230,7 @@ func TestRequestCarriesLimitSettings(t *testing.T) {
 
 // The handler gets the host and path that were checked.
 func TestHandlerGetsCheckedRequest(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r, err := rules.OpenBytes(t.Context(), noriatest.Start(t), "noria.yaml", []byte(`
 limits: {l: {limit: 1/s}}
 routes: {orders: {path: /orders, methods: [DELETE], loose: true, limits: [l]}, site: {}}`))

@@ -12,10 +12,10 @@ import (
 	"net/url"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/noria"
 	"github.com/noriahq/noria/transport/noria/noriaadmin"
 	"github.com/noriahq/noria/transport/noria/noriatest"
@@ -53,7 +53,7 @@ func expect(t *testing.T, h http.Handler, request string, status int, part strin
 }
 
 func TestOnlyHealthChecksArePublic(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := noriatest.Start(t)
 		h, disabled := handlerOf(t, f, token+"\n"), handlerOf(t, f, " ")
 		for _, request := range []string{
@@ -81,7 +81,7 @@ func TestOnlyHealthChecksArePublic(t *testing.T) {
 }
 
 func TestRedirectsKeepThePrefix(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		h := handlerOf(t, noriatest.Start(t), token)
 		for _, c := range [][2]string{{"/a/b", "/a/b"}, {"/a/b", "/a/b/"}, {"/a/b/", "/a/b/"}, {"/a/b", "/a/b/console/"}} {
 			mounted, status := http.StripPrefix(c[0], h), 302
@@ -100,7 +100,7 @@ func TestRedirectsKeepThePrefix(t *testing.T) {
 // A Fleet that is joining stays ready, reports why it is alone, and resets its local buckets. The
 // same handler shows the cluster later.
 func TestJoiningFleet(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		defer time.Sleep(time.Minute) // for the last probes of memberlist
 		network := clustertest.NewNet(1)
 		start := func(host string, wait time.Duration, join ...string) (*noria.Fleet, error) {
@@ -153,7 +153,7 @@ func TestFleetWithoutNode(t *testing.T) {
 }
 
 func TestOpenConsoleDoesNotBlockShutdown(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		network := clustertest.NewNet(1)
 		host := network.Host()
 		listener, _ := network.Listen(host + ":80")

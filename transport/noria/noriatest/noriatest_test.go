@@ -2,10 +2,10 @@ package noriatest_test
 
 import (
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket/testtier"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/noria/noriatest"
 )
 
@@ -33,13 +33,13 @@ func TestShare(t *testing.T) {
 		}
 	}
 	t.Run("real clock", share)
-	t.Run("bubble", func(t *testing.T) { bubble.Test(t, share) })
+	t.Run("bubble", func(t *testing.T) { synctest.Test(t, share) })
 }
 
 // Refill follows the synctest clock, even at nodes that hold no keys.
 func TestRefill(t *testing.T) {
 	testtier.Slow(t)
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		fleets := noriatest.StartN(t, 9)
 		d := fleets[0].NamedLimiter("orders", "6/m").Take(t.Context(), "ann", 6)
 		time.Sleep(20 * time.Second)

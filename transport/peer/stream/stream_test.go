@@ -16,8 +16,6 @@ import (
 	"google.golang.org/grpc/test/bufconn"
 
 	"github.com/noriahq/noria/transport/peer/internal/rawcodec"
-
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 const (
@@ -100,7 +98,7 @@ func stall(s grpc.ServerStream) error {
 
 // Messages up to MaxMessage survive idle periods. Longer ones end the stream.
 func TestRoundTrip(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		client, server := pipe(t)
 		c := connect(t, client, server, echo)
 		for _, size := range []int{0, 1, 1000, 0, 100_000, maxMessage, 7} {
@@ -127,7 +125,7 @@ func TestRoundTrip(t *testing.T) {
 func TestEnd(t *testing.T) {
 	busy := status.Error(codes.Unavailable, "busy")
 	for _, test := range []struct{ err, want error }{{nil, io.EOF}, {busy, busy}} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			client, server := pipe(t)
 			c := connect(t, client, server, func(grpc.ServerStream) error { return test.err })
 			for range 2 {
@@ -161,7 +159,7 @@ func blockingCalls() map[string]func(*Conn) error {
 func forBlockingCalls(t *testing.T, test func(t *testing.T, c *Conn, call func(*Conn) error, freeze func())) {
 	for name, call := range blockingCalls() {
 		t.Run(name, func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				client, server := pipe(t)
 				frozen := make(chan struct{})
 				test(t, connect(t, client, freezingConn{server, frozen, t.Context().Done()}, stall), call, func() { close(frozen) })
@@ -232,7 +230,7 @@ func (rejectedConn) Write([]byte) (int, error)  { return 0, io.ErrClosedPipe }
 
 // Receive returns the read error of a broken connection, which callers inspect.
 func TestConnectionError(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		client, _ := pipe(t)
 		alert := errors.New("remote error: tls: bad certificate")
 		c := Open(rejectedConn{client, alert}, "b", method, config())

@@ -8,11 +8,10 @@ import (
 	"sync"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/cespare/xxhash/v2"
-
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 const (
@@ -180,7 +179,7 @@ func Histories(t *testing.T, count int, run func(t *testing.T, random *rand.Rand
 	t.Helper()
 	for seed := range uint64(count) {
 		isPassed := t.Run(strconv.FormatUint(seed, 10), func(t *testing.T) {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				random, files := rand.New(rand.NewPCG(seed, 1)), New(seed)
 				var all []*Process
 				defer func() {

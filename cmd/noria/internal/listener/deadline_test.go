@@ -12,10 +12,10 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cmd/noria/internal/clitest"
 	"github.com/noriahq/noria/transport/api"
 )
@@ -38,7 +38,7 @@ func TestOpenedInAdvance(t *testing.T) {
 			"never used": {0, "", 0, 2 * time.Minute},
 			"slow":       {time.Minute, "POST / HT", http.StatusRequestTimeout, 5 * time.Second},
 		} {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				network := clustertest.NewNet(1)
 				l, err := network.Listen("10.0.0.1:443")
 				if err != nil {
@@ -106,7 +106,7 @@ func TestPartialRequestsGet408(t *testing.T) {
 			"no second":             {whole, []int{200}},
 			"third header":          {whole + "|" + whole + "|POST", []int{200, 200, 408}},
 		} {
-			bubble.Test(t, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
 				network := clustertest.NewNet(1)
 				l, err := network.Listen("10.0.0.1:443")
 				if err != nil {
@@ -163,7 +163,7 @@ func TestHeaderDeadlineDoesNotCoverBody(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		network := clustertest.NewNet(1)
 		l, err := network.Listen("10.0.0.1:443")
 		if err != nil {

@@ -7,15 +7,15 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 // Keep-alive clients are served until a response closes their connection.
 func TestStopLosesNoRequest(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		network := clustertest.NewNet(1)
 		network.SetLatency(time.Millisecond) // lets a request race with the close
 		l, err := network.Listen("10.0.0.1:80")

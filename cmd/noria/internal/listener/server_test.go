@@ -4,14 +4,14 @@ import (
 	"context"
 	"net/http"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 func TestStopDoesNotWaitForUnusedConnections(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		network := clustertest.NewNet(1)
 		l, err := network.Listen("10.0.0.1:80")
 		if err != nil {

@@ -5,10 +5,10 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket/policy"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 const limitedPolicy = `
@@ -59,7 +59,7 @@ func TestStartupWaitEnds(t *testing.T) {
 		"client leaves":    {func(_ *startingNode, leave func()) { leave() }, time.Second, 4 * time.Second},
 		"node cannot join": {func(*startingNode, func()) {}, 5 * time.Second, 0},
 	} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			n := newStartingNode(t, limitedPolicy, 2) // one slot, which the first request must free
 			ctx, leave := context.WithCancel(t.Context())
 			defer leave()
@@ -73,7 +73,7 @@ func TestStartupWaitEnds(t *testing.T) {
 
 func TestStartupQueueIsBounded(t *testing.T) {
 	for maxCalls, want := range map[int]int{1: 0, 10: 5, 16_384: 1024} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			n, waits := newStartingNode(t, limitedPolicy, maxCalls), make(chan time.Duration)
 			for range want + 3 {
 				go func() { waits <- n.wait(t.Context(), "/api") }()
@@ -102,7 +102,7 @@ func TestOnlyRequestsThatNeedTheClusterWait(t *testing.T) {
 		{site, "/API", startupWait},
 		{"identities: {keys: {}, anonymous: allow}", "/health", startupWait},
 	} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			if got := newStartingNode(t, limitedPolicy+c.more, 100).wait(t.Context(), c.path); got != c.want {
 				t.Errorf("%s with %q waits %v, want %v", c.path, c.more, got, c.want)
 			}

@@ -7,13 +7,13 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport"
 	"github.com/noriahq/noria/transport/admit"
 )
@@ -46,7 +46,7 @@ func guardAt(t *testing.T, n *cluster.Node, p *policy.Policy) *Guard {
 // A node without the policy protects budgets, also after the nodes with it are gone, and decides similar keys.
 func TestBudgetsAreKnownWithoutPolicy(t *testing.T) {
 	p := budgetPolicy(t)
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a", "b", "c")
 		with, without := guardAt(t, c.Node("a"), p), guardAt(t, c.Node("b"), nil)
 		expect := func(when string, g *Guard, key string, want error) {
@@ -77,7 +77,7 @@ func TestBudgetsAreKnownWithoutPolicy(t *testing.T) {
 // never another client's.
 func TestUnscopedReservations(t *testing.T) {
 	p := budgetPolicy(t)
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		n := clustertest.Start(t, "a").Node("a")
 		g := guardAt(t, n, p)
 		settles := func(id string) bool {

@@ -4,12 +4,12 @@ import (
 	"context"
 	"errors"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/lease"
 	"github.com/noriahq/noria/transport"
 	"github.com/noriahq/noria/transport/admit"
@@ -20,7 +20,7 @@ func errorOf(_ any, err error) error { return err }
 // No operation of a client lowers a budget's spend, except for settling its own reservation.
 func TestOnlyOwnSettlementLowersSpend(t *testing.T) {
 	p := budgetPolicy(t)
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		const key = "4$user3:ann"
 		expect := func(got, want error) {
 			t.Helper()

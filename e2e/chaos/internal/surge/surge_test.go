@@ -7,9 +7,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
-
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 // A surge test overloads an LLM gateway. Steady calls are the background load, Extra calls are the
@@ -84,7 +83,7 @@ func TestOfferedLoad(t *testing.T) {
 		{Load{Burst: MaxExtra + 5}, MaxExtra, 5},
 		{Load{Overload: 3, For: 4 * time.Second}, 3 * capacity * 4, 0},
 	} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			g := generator{Load: c.load, began: time.Now(), send: func(_ context.Context, call *Call) error {
 				time.Sleep(latency)
 				call.Status, call.Latency = http.StatusOK, latency

@@ -11,13 +11,13 @@ import (
 	"strings"
 	"testing"
 	"testing/iotest"
+	"testing/synctest"
 	"time"
 
 	"github.com/klauspost/compress/zstd"
 	"pgregory.net/rapid"
 
 	"github.com/noriahq/noria/bucket/policy"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 // Content and edits survive any chunking, in memory and in files.
@@ -151,7 +151,7 @@ func zstdBuffer(t *testing.T, held *Store, text string) (*Buffer, *http.Request)
 
 // Decompression runs concurrently and does not wait for large jobs.
 func TestCompressedBodiesDoNotQueue(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		held := NewStore(128<<20, -1, "", textLogger(io.Discard))
 		for _, others := range []int64{held.largeJobs.capacity, maxSmallJob, maxSmallJob} {
 			done, err := held.startWork(t.Context(), others)
@@ -201,7 +201,7 @@ func TestDecompressedBodiesAreBounded(t *testing.T) {
 }
 
 func TestWorkWaitTimesOut(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var log bytes.Buffer
 		held := NewStore(128<<20, 10<<30, "", textLogger(&log))
 		done, err := held.startWork(t.Context(), held.largeJobs.capacity)

@@ -11,8 +11,6 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
-
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 // An upload is an HTTP/2 request whose client has sent some bytes, and is then quiet.
@@ -40,7 +38,7 @@ func (u upload) isRejected() bool { return errors.Is(context.Cause(u.Context()),
 
 // Only an upload with a backlog holds a window, and one client gets at most half of them.
 func TestWindowsAreBounded(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		store := newTestStore(2 * StreamWindow) // eight windows
 		var all []upload
 		begin := func(client byte, sent int, length int64) upload {
@@ -83,7 +81,7 @@ func TestWindowsAreBounded(t *testing.T) {
 
 // An upload that the upstream keeps reading needs no window, whatever its backlog.
 func TestFlowingUploadNeedsNoWindow(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := &http.Request{ProtoMajor: 2, Body: io.NopCloser(bytes.NewReader(make([]byte, StreamWindow))), ContentLength: -1}
 		r, stop := newTestStore(minChunk).ReadAhead(r, netip.Addr{})
 		defer stop()
@@ -98,7 +96,7 @@ func TestFlowingUploadNeedsNoWindow(t *testing.T) {
 
 // Reading sends 100 Continue, so the gateway has time to reject an upload first.
 func TestReadAheadWaitsForContinue(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		source := bytes.NewReader(make([]byte, 100_000))
 		r := &http.Request{ProtoMajor: 2, Body: io.NopCloser(source), ContentLength: -1}
 		r, stop := newTestStore(StreamWindow).ReadAhead(r, netip.Addr{})
@@ -127,7 +125,7 @@ func TestStopWaitsForLastRead(t *testing.T) {
 		"a read has ended":  {startDelay + time.Second, time.Millisecond, 0},
 		"a read is stuck":   {startDelay + time.Millisecond, time.Minute, maxStopWait},
 	} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			r := &http.Request{ProtoMajor: 2, Body: io.NopCloser(slowSource(c.read)), ContentLength: -1}
 			_, stop := newTestStore(StreamWindow).ReadAhead(r, netip.Addr{})
 			time.Sleep(c.stopAfter)

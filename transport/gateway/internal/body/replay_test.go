@@ -14,7 +14,6 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/noriahq/noria/bucket/policy"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 func newTestStore(memory int64) *Store {
@@ -93,7 +92,7 @@ func TestReplayWithoutRoom(t *testing.T) {
 
 // Closing a reader ends its wait for a quiet client, and loses nothing that arrives later.
 func TestCloseInterruptsReplayRead(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		source, client := io.Pipe()
 		r := &http.Request{Body: source, ContentLength: -1}
 		replay := NewReplay(r, newTestStore(1<<20).NewBuffer(new(policy.Attributes)))

@@ -3,11 +3,11 @@ package fleetstate
 import (
 	"log/slog"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/internal/ratelog"
 )
 
@@ -17,7 +17,7 @@ import (
 
 // Keys, values and lifetimes are those that other releases read.
 func TestStoredFormat(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		node := clustertest.Start(t, "a").Node("a")
 		n := NewNote(NoteKind{Name: "pass", Lifetime: time.Minute, IsSingleUse: true}, "tools", nil, "call").Numbered(7)
 		NewNotes(node, ratelog.New(slog.Default())).Write(t.Context(), n, NoteValue{Round: 3, Upstream: 5})

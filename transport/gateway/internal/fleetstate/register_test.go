@@ -2,17 +2,17 @@ package fleetstate
 
 import (
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 // A Register is a number that gateways share, and that expires after two fixed periods
 // (generations). The payer is the key whose quota of new registers a write uses.
 
 func TestRegister(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		node, now := clustertest.Start(t, "a").Node("a"), time.Now()
 		expect := func(step, key string, value int64) Register {
 			t.Helper()

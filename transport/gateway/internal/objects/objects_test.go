@@ -8,12 +8,12 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket/usage"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/gateway/internal/fleetstate"
 	"github.com/noriahq/noria/transport/gateway/llm"
 )
@@ -74,7 +74,7 @@ func total(id string, output int64) llm.Sighting {
 }
 
 func TestConcurrentReadersChargeOnce(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := newTestCluster(t, 1000)
 		if err := f.start(ann(), "r", "m", 500); err != nil {
 			t.Fatal(err)
@@ -94,7 +94,7 @@ func TestConcurrentReadersChargeOnce(t *testing.T) {
 }
 
 func TestDues(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := newTestCluster(t, 1000)
 		if err := errors.Join(f.start(ann(), "s", "", 0), f.start(ann(), "job", "", 900), f.start(ann(), "job", "", 900)); err != nil {
 			t.Fatal(err)
@@ -133,7 +133,7 @@ func TestDues(t *testing.T) {
 
 // An object lives while it changes, and expires within 30 days afterward.
 func TestObjectsExpire(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f, model := newTestCluster(t, 1000), "模型/"+strings.Repeat("m", 249)
 		if err := f.start(ann(), "s", model, 0); err != nil {
 			t.Fatal(err)
@@ -155,7 +155,7 @@ func TestObjectsExpire(t *testing.T) {
 
 // The bound is per caller.
 func TestObjectsAreBounded(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f, started := newTestCluster(t, 50), 0
 		var err error
 		for ; err == nil && started < 100; started++ {
@@ -172,7 +172,7 @@ func TestObjectsAreBounded(t *testing.T) {
 
 // A partly evicted record is not used, since it could charge or refund twice.
 func TestEvictedCell(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		f := newTestCluster(t, 1000)
 		if err := f.start(ann(), "r", "m", 500); err != nil {
 			t.Fatal(err)

@@ -10,11 +10,10 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"golang.org/x/net/dns/dnsmessage"
-
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 )
 
 // lookupOf returns a Lookup that does what *state says: "servfail", "nxdomain", "hang", or a list of addresses.
@@ -37,7 +36,7 @@ func lookupOf(state *atomic.Value, calls *atomic.Int64) Lookup {
 }
 
 func TestOnlyNoSuchNameRemovesAddresses(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		var state atomic.Value
 		var calls atomic.Int64
 		r := New(lookupOf(&state, &calls))
@@ -107,7 +106,7 @@ func TestDialerTriesAllAddresses(t *testing.T) {
 		"10.0.0.2 10.0.1.2 10.0.0.3":        "10.0.0.2:80 refused after 5s",
 		"nxdomain":                          "dial tcp: lookup : nxdomain after 0s",
 	} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			var state atomic.Value
 			var closed, stale atomic.Int64
 			state.Store(addresses)

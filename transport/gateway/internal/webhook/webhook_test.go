@@ -15,13 +15,13 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	standardwebhooks "github.com/standard-webhooks/standard-webhooks/libraries/go"
 
 	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/bucket/testtier"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/metrics/figures"
 )
 
@@ -121,7 +121,7 @@ func (r *receiver) want(want figures.Webhook) {
 }
 
 func TestRetries(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := newReceiver(t, unreachable, "500 No", "307 There\r\nLocation: /other", "429 Later\r\nRetry-After: 600", silent, endless)
 		r.Send("1", []byte("{}"))
 		time.Sleep(time.Hour)
@@ -135,7 +135,7 @@ func TestRetries(t *testing.T) {
 }
 
 func TestRetriesEnd(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		gone, broken := newReceiver(t, "410 Gone"), newReceiver(t, "500 No")
 		gone.Send("1", nil)
 		broken.Send("1", nil)
@@ -151,7 +151,7 @@ func TestRetriesEnd(t *testing.T) {
 
 func TestQueueIsBounded(t *testing.T) {
 	testtier.Slow(t)
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := newReceiver(t, silent)
 		for i := range maxPending + 3 {
 			r.Send(fmt.Sprint(i), nil)
@@ -167,7 +167,7 @@ func TestQueueIsBounded(t *testing.T) {
 }
 
 func TestFlushSkipsBackoff(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		r := newReceiver(t, "503 No", "503 No", "503 No", "204 Yes")
 		r.Send("1", nil)
 		r.Send("2", nil)

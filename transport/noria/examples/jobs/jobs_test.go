@@ -7,11 +7,11 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/cluster/limiter"
 	"github.com/noriahq/noria/transport/middleware"
 	"github.com/noriahq/noria/transport/noria"
@@ -119,7 +119,7 @@ func singleSlot(t *testing.T) *jobs.Slots {
 }
 
 func TestJobOutlastsKeep(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		s := singleSlot(t)
 		err := s.Run(t.Context(), "a", func(ctx context.Context) error {
 			time.Sleep(3 * s.Keep)
@@ -135,7 +135,7 @@ func TestJobOutlastsKeep(t *testing.T) {
 }
 
 func TestLostSlotRequeuesJob(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		s := singleSlot(t)
 		err := s.Run(t.Context(), "a", func(ctx context.Context) error {
 			if err := s.Fleet.Reset(ctx, middleware.Key("jobs", "a")); err != nil {
@@ -151,7 +151,7 @@ func TestLostSlotRequeuesJob(t *testing.T) {
 }
 
 func TestPartitionedWorkerStopsBeforeSlotExpires(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		s := singleSlot(t)
 		cut := &partitionedCluster{Cluster: s.Fleet}
 		s.Fleet = cut

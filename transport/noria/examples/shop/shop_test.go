@@ -8,6 +8,7 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"connectrpc.com/connect"
@@ -21,7 +22,6 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/emptypb"
 
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/noria"
 	"github.com/noriahq/noria/transport/noria/noriatest"
 )
@@ -77,7 +77,7 @@ func TestRouteLimitCostsThePlanNothing(t *testing.T) {
 
 // The routes' middlewares act as one: a shared rule has one bucket, is charged once per request, and is no conflict.
 func TestRoutesShareRules(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		fleet := noriatest.Start(t)
 		s := &shops{T: t, db: newDatabase()}
 		handler, err := newShop(chi.NewRouter(), fleet, s.db, "secret")
@@ -101,7 +101,7 @@ func TestRoutesShareRules(t *testing.T) {
 }
 
 func TestInventedCustomersAreLimited(t *testing.T) {
-	bubble.Test(t, func(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
 		s := startShops(t)
 		s.instances[1] = s.instances[0] // so that no tokens are leased to the other one
 		for i := range 1000 {

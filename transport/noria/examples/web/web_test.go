@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/gin-gonic/gin"
@@ -16,7 +17,6 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/labstack/echo/v5"
 
-	"github.com/noriahq/noria/cluster/clustertest/bubble"
 	"github.com/noriahq/noria/transport/middleware"
 	"github.com/noriahq/noria/transport/noria"
 	"github.com/noriahq/noria/transport/noria/examples/web"
@@ -88,7 +88,7 @@ func TestResponsesMatchNetHTTP(t *testing.T) {
 		} {
 			t.Run(name+tc.path+" of "+tc.key, func(t *testing.T) {
 				var got, like *httptest.ResponseRecorder
-				bubble.Test(t, func(t *testing.T) { // with a fake clock, both have the same retry times
+				synctest.Test(t, func(t *testing.T) { // with a fake clock, both have the same retry times
 					got = get(service(limits(t)), tc.path, tc.key)
 					like = get(reference(limits(t)), tc.path, tc.key)
 				})
@@ -113,7 +113,7 @@ func TestResponsesMatchNetHTTP(t *testing.T) {
 // A client is limited although it invents an API key, and a shop, for each request.
 func TestInventedKeysAreLimited(t *testing.T) {
 	for _, path := range []string{"/orders/%d", "/shops/%d/search"} {
-		bubble.Test(t, func(t *testing.T) {
+		synctest.Test(t, func(t *testing.T) {
 			service, served := reference(limits(t)), 0
 			for i := range 600 {
 				if get(service, fmt.Sprintf(path, i), fmt.Sprint("invented-", i)).Code == http.StatusOK {
