@@ -24,8 +24,7 @@ func TestFullNodeReportsRejectedAndDroppedQuotas(t *testing.T) {
 				var keys []string
 				for i := range 2 * room {
 					r.Key = c.KeyAt(c.Names()[i%2], fmt.Sprint("team ", i, " "))
-					_, err := c.Node("b").Check(t.Context(), r)
-					must(t, err)
+					must(t, c.Node("b").Charge(t.Context(), r)) // a check would leave room for other limits
 					keys = append(keys, r.Key)
 				}
 				r.Key = c.KeyAt("a", "new")
