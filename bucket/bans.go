@@ -1,17 +1,11 @@
 package bucket
 
 import (
-	"errors"
 	"fmt"
 	"sync"
 	"sync/atomic"
 	"time"
 )
-
-// ErrBansFull means that a key was rejected because the Store has too many bans, which it never
-// evicts. A limit with MaxKeys / 8 bans rejects new keys. At MaxKeys / 2 in total, limits with a
-// Ban reject every key. Such errors also wrap ErrFull.
-var ErrBansFull = errors.New("too many bans")
 
 // maxStrikes is enough to double any ban to MaxBan.
 const maxStrikes = 64

@@ -59,15 +59,3 @@ func ExampleStore_TakeAll() {
 	// true false
 	// 9 remain of user:42
 }
-
-// A program can use a bucket without a store.
-func ExampleBucket() {
-	plan, err := bucket.NewPlan(bucket.Limit{Tokens: 100, Per: time.Second, Burst: 200}, time.Unix(0, 0))
-	if err != nil {
-		panic(err)
-	}
-	var b bucket.Bucket
-	fmt.Println(b.Take(0, plan, 150).Allowed, b.Take(0, plan, 150).RetryAfter)
-	// Output:
-	// true 1s
-}

@@ -67,11 +67,6 @@ const (
 // MaxOverdraft is how far Store.Overdraw can go beyond an empty bucket, in bursts.
 const MaxOverdraft = limit.MaxOverdraft
 
-// IsBookkeeping reports whether key stores a gateway record, such as a background response's usage.
-// Such buckets limit nobody, are never shared, and are excluded from decision counts and hot key
-// lists.
-func IsBookkeeping(key string) bool { return kindOf(key).rules().isBookkeeping }
-
 // CheckKey returns nil if key is 1 to MaxKey bytes of UTF-8, and an error that wraps ErrKey if not.
 func CheckKey(key string) error { return limit.CheckKey(key) }
 
@@ -219,3 +214,9 @@ func (b *Bucket) Receipt(p *Plan, cost int64) Receipt {
 func (b *Bucket) Refund(now Instant, p *Plan, r Receipt, since int64) (units int64) {
 	return (*limit.Bucket)(b).Refund(now, (*limit.Plan)(p), limit.Receipt(r), since)
 }
+
+// Capacity errors.
+var (
+	ErrFull     = limit.ErrFull
+	ErrBansFull = limit.ErrBansFull
+)

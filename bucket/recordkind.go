@@ -107,3 +107,8 @@ const (
 	mergeRound                   // the higher Reserved.Round wins, and then the one that has ended
 	mergeHold                    // into the holds of its charge
 )
+
+// IsBookkeeping reports whether key stores a gateway record, such as a background response's usage.
+// Such buckets limit nobody, are never shared, and are excluded from decision counts and hot key
+// lists.
+func IsBookkeeping(key string) bool { return kindOf(key).rules().isBookkeeping }

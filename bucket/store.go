@@ -284,11 +284,8 @@ func (s *Store) Stats() Stats {
 // Top returns up to n recently hot keys, busiest first.
 func (s *Store) Top(n int) []Hot { return s.top.List(n) }
 
-// Errors of a Store that cannot decide. No tokens were taken.
-var (
-	ErrMoved = errors.New("partition is not held here")
-	ErrFull  = errors.New("store is full")
-)
+// ErrMoved means that another node decides on the partition. No tokens were taken.
+var ErrMoved = errors.New("partition is not held here")
 
 // Most returns MaxKeys and MaxReservations.
 func (s *Store) Most() (keys, reservations int) {

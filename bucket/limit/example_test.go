@@ -44,3 +44,15 @@ func ExampleMustParseLimit() {
 	// 100 1s 200
 	// bad limit "100/s brust 200": column 7: unknown word "brust", did you mean "burst"?
 }
+
+// A program can use a bucket without a store.
+func ExampleBucket() {
+	plan, err := limit.NewPlan(limit.Limit{Tokens: 100, Per: time.Second, Burst: 200}, time.Unix(0, 0))
+	if err != nil {
+		panic(err)
+	}
+	var b limit.Bucket
+	fmt.Println(b.Take(0, plan, 150).Allowed, b.Take(0, plan, 150).RetryAfter)
+	// Output:
+	// true 1s
+}

@@ -17,6 +17,17 @@ var (
 	ErrConflict = errors.New("conflicting requests") // one key with two limits in one all-or-nothing check
 )
 
+// Errors of a holder that is at capacity. No tokens were taken.
+var (
+	// ErrFull means that there is no room for a new key or reservation.
+	ErrFull = errors.New("store is full")
+
+	// ErrBansFull means that the holder has too many bans, which it never evicts. A limit with
+	// MaxKeys / 8 bans rejects new keys. At MaxKeys / 2 in total, limits with a Ban reject every
+	// key. Such errors also wrap ErrFull.
+	ErrBansFull = errors.New("too many bans")
+)
+
 // The maximum values of a Request.
 const (
 	MaxKey     = 512           // bytes of a key

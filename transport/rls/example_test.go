@@ -13,20 +13,20 @@ import (
 	"github.com/noriahq/noria/transport/rls/descriptors"
 )
 
-// A store is a local Limiter with a frozen clock.
-type store struct {
+// A localLimiter is a local Limiter with a frozen clock.
+type localLimiter struct {
 	capability.Limiter // nil
 
 	buckets *bucket.Store
 }
 
-func (s store) Check(_ context.Context, r bucket.Request) (bucket.Decision, error) {
+func (s localLimiter) Check(_ context.Context, r bucket.Request) (bucket.Decision, error) {
 	d, err := s.buckets.Take(0, 0, &r)
 	d.Node = "example"
 	return d, err
 }
 
-func (s store) CheckAll(_ context.Context, rs []bucket.Request) (bucket.Decisions, error) {
+func (s localLimiter) CheckAll(_ context.Context, rs []bucket.Request) (bucket.Decisions, error) {
 	items := make([]bucket.Item, len(rs))
 	for i := range rs {
 		items[i].Request = &rs[i]
@@ -40,13 +40,13 @@ func (s store) CheckAll(_ context.Context, rs []bucket.Request) (bucket.Decision
 	return ds, err
 }
 
-func (s store) GiveBack(_ context.Context, r bucket.Request) (bucket.Decision, error) {
+func (s localLimiter) GiveBack(_ context.Context, r bucket.Request) (bucket.Decision, error) {
 	_, d, err := s.buckets.Give(0, 0, &r)
 	d.Node = "example"
 	return d, err
 }
 
-func (s store) Charge(_ context.Context, r bucket.Request) error { return s.buckets.Overdraw(0, 0, &r) }
+func (s localLimiter) Charge(_ context.Context, r bucket.Request) error { return s.buckets.Overdraw(0, 0, &r) }
 
 // A service uses the files of Envoy's ratelimit service. In production its Limiter is a *cluster.Node.
 func Example() {
@@ -68,7 +68,7 @@ descriptors:
 		fmt.Println(err)
 		return
 	}
-	service, err := rls.New(rls.Config{Limiter: store{buckets: buckets}, Rules: rules})
+	service, err := rls.New(rls.Config{Limiter: localLimiter{buckets: buckets}, Rules: rules})
 	if err != nil {
 		fmt.Println(err)
 		return

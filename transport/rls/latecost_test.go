@@ -209,7 +209,7 @@ func TestConfigCostsIsDefaultTiming(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		s, err := rls.New(rls.Config{Limiter: store{buckets: buckets}, Rules: rules(t, budgets), Costs: when})
+		s, err := rls.New(rls.Config{Limiter: localLimiter{buckets: buckets}, Rules: rules(t, budgets), Costs: when})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -223,7 +223,7 @@ func TestConfigCostsIsDefaultTiming(t *testing.T) {
 			t.Errorf("%q: %d are left after two costs of 7 under 10, want %d", when, got, want)
 		}
 	}
-	if _, err := rls.New(rls.Config{Limiter: store{}, Costs: "later"}); !errors.Is(err, rls.ErrConfig) {
+	if _, err := rls.New(rls.Config{Limiter: localLimiter{}, Costs: "later"}); !errors.Is(err, rls.ErrConfig) {
 		t.Errorf("invalid timing: %v, want ErrConfig", err)
 	}
 }

@@ -62,7 +62,7 @@ func TestModel(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		s, err := rls.New(rls.Config{Limiter: store{buckets: buckets}, Rules: mustParse(t, text.String())})
+		s, err := rls.New(rls.Config{Limiter: localLimiter{buckets: buckets}, Rules: mustParse(t, text.String())})
 		if err != nil {
 			t.Fatal(err)
 		}

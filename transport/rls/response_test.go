@@ -136,7 +136,7 @@ func TestHeaderNames(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		s, err := rls.New(rls.Config{Limiter: store{buckets: buckets}, Rules: rules(t, metered), Headers: names})
+		s, err := rls.New(rls.Config{Limiter: localLimiter{buckets: buckets}, Rules: rules(t, metered), Headers: names})
 		if err != nil {
 			t.Fatal(err)
 		}

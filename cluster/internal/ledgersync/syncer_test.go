@@ -168,14 +168,14 @@ func TestHandOverNeedsStayingMember(t *testing.T) {
 // votingCore returns the core of member 0 in a cluster that has a quorum at the returned time.
 func votingCore(size int) (_ *core.Core, now bucket.Instant) {
 	const partitions = 64
-	store := func() *bucket.Store { return orPanic(bucket.NewStore(bucket.StoreConfig{Partitions: partitions})) }
+	newStore := func() *bucket.Store { return orPanic(bucket.NewStore(bucket.StoreConfig{Partitions: partitions})) }
 	var ids []ring.Member
 	var view core.View
 	cores := map[ring.Member]*core.Core{}
 	for i := range size {
 		id := ring.Member(fmt.Sprint(i))
 		ids, view.Members = append(ids, id), append(view.Members, core.Member{ID: id, Boot: 1})
-		cores[id] = orPanic(core.New(core.Config{Self: id, Boot: 1, Store: store(), Replicas: store(), Partitions: partitions, Founder: true}))
+		cores[id] = orPanic(core.New(core.Config{Self: id, Boot: 1, Store: newStore(), Replicas: newStore(), Partitions: partitions, Founder: true}))
 	}
 	view.Table = orPanic(orPanic(ring.NewBuilder(ring.Params{Partitions: partitions, VirtualNodes: 8})).Table(ids))
 	for _, c := range cores {
