@@ -65,7 +65,7 @@ linters:
           allow:
             - github.com/noriahq/noria/bucket/internal/steps
             - github.com/noriahq/noria/bucket/keyparts
-            - github.com/noriahq/noria/bucket/limit
+            - github.com/noriahq/noria/bucket
             - github.com/noriahq/noria/bucket/nearest
           deny:
             - { pkg: github.com/noriahq/noria, desc: bucket must not import other layers }

@@ -28,7 +28,7 @@ RACE_PACKAGES := ./cluster ./cluster/lease ./cluster/gossip ./cluster/internal/.
 	./transport/admit ./transport/client ./transport/gateway/internal/resolver ./transport/noria ./transport/peer/... ./transport/shed
 
 # Matches the packages that never need the race detector: they have no concurrency, or only run other programs.
-NO_RACE_PACKAGES := /(bucket/limit|bucket/policy|cluster/core|cluster/internal/deployment|e2e|e2e/(contract|install|interop|manual))$$
+NO_RACE_PACKAGES := /(bucket|bucket/policy|cluster/core|cluster/internal/deployment|e2e|e2e/(contract|install|interop|manual))$$
 
 # The tests that `make e2e-race` runs against a noria binary with the race detector.
 RACE_SCENARIOS := ^Test(ChaosFaults|CheckAll.*|Client|JoinAndLeaveUnderLoad|Reload|RollingUpgrade|SecureFleet|Steady|TokensThroughChange)$$

@@ -1,14 +1,12 @@
-// Package bucket lets you define a rate limit, request tokens and read the decision.
+// Package limit lets you write rate limits, quotas and concurrency limits as text. Start with
+// [ParseLimit], which lists all forms:
 //
-// Parse a [Limit] with [ParseLimit], put it in a [Request] with a key and a cost, and check the
-// [Decision] that a node or client returns:
+//	l, err := bucket.ParseLimit("100/s burst 200")
 //
-//	r := bucket.Request{Key: "user:42", Limit: bucket.MustParseLimit("100/s burst 200"), Cost: 1}
+// Put the [Limit] in a [Request] with a key and a cost, and read the result from the [Decision].
+// Applications use these types through their aliases in package bucket.
 //
-// Applications need these types only to go beyond the rules of package transport/noria. They are
-// aliases: package bucket/limit documents their fields and the limit syntax.
-//
-// The rest is part of Noria's engine. A [Store] keeps one node's token buckets: it decides
-// requests, settles reservations, leases tokens, and moves partitions between nodes. It reads no
-// clock: callers pass an [Instant]. See [Bucket] for debt, and [Plan] for units.
+// The rest is part of Noria's engine: the exact integer arithmetic of one [Bucket], without clocks,
+// locks or storage. kind.go lists the kinds of limits, and proofs.go shows that none is ever
+// exceeded.
 package bucket

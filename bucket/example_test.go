@@ -1,61 +1,58 @@
 package bucket_test
 
 import (
+	"errors"
 	"fmt"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
 )
 
-// A store with one partition decides on three requests for one key.
-func ExampleStore() {
-	store, err := bucket.NewStore(bucket.StoreConfig{Partitions: 1})
+func ExampleParseLimit() {
+	l, err := bucket.ParseLimit("100/s burst 200")
 	if err != nil {
 		panic(err)
 	}
-	limit, err := bucket.ParseLimit("2/s")
-	if err != nil {
-		panic(err)
-	}
-	now := bucket.Instant(0) // in a program: bucket.Instant(time.Since(start))
-	for range 3 {
-		d, err := store.Take(now, 0, &bucket.Request{Key: "user:42", Limit: limit, Cost: 1})
-		if err != nil {
-			panic(err)
-		}
-		fmt.Println(d.Allowed, d.Remaining, d.RetryAfter)
-	}
+	fmt.Println(l.Tokens, l.Per, l.Burst)
+
+	_, err = bucket.ParseLimit("100/s brust 200")
+	fmt.Println(errors.Is(err, bucket.ErrLimit))
+	fmt.Println(err)
 	// Output:
-	// true 1 0s
-	// true 0 0s
-	// false 0 500ms
+	// 100 1s 200
+	// true
+	// bad limit "100/s brust 200": column 7: unknown word "brust", did you mean "burst"?
 }
 
-// A request under two limits is charged for both or for none.
-func ExampleStore_TakeAll() {
-	store, err := bucket.NewStore(bucket.StoreConfig{Partitions: 1})
-	if err != nil {
-		panic(err)
-	}
-	user := bucket.Limit{Tokens: 10, Per: time.Second, Burst: 10}
-	all := bucket.Limit{Burst: 1}
-	for range 2 {
-		items := []bucket.Item{
-			{Request: &bucket.Request{Key: "user:42", Limit: user, Cost: 1}},
-			{Request: &bucket.Request{Key: "everybody", Limit: all, Cost: 1}},
-		}
-		if _, err := store.TakeAll(0, items, false); err != nil {
-			panic(err)
-		}
-		fmt.Println(items[0].Decision.Allowed, items[1].Decision.Allowed)
-	}
-	d, err := store.Take(0, 0, &bucket.Request{Key: "user:42", Limit: user})
-	if err != nil {
-		panic(err)
-	}
-	fmt.Println(d.Remaining, "remain of user:42")
+func ExampleLimit_String() {
+	fmt.Println(bucket.Limit{Tokens: 100, Per: time.Second, Burst: 200})
+	fmt.Println(bucket.Limit{Tokens: 20, Per: time.Minute, Burst: 20, Queue: 5})
+	fmt.Println(bucket.Limit{Burst: 10000, Window: bucket.Month, Zone: "Asia/Tokyo"})
 	// Output:
-	// true true
-	// true false
-	// 9 remain of user:42
+	// 100/s burst 200
+	// 20/m queue 5
+	// quota 10000 per month in Asia/Tokyo
+}
+
+// An invalid constant limit panics at startup.
+func ExampleMustParseLimit() {
+	l := bucket.MustParseLimit("100/s burst 200")
+	fmt.Println(l.Tokens, l.Per, l.Burst)
+	defer func() { fmt.Println(recover()) }()
+	bucket.MustParseLimit("100/s brust 200")
+	// Output:
+	// 100 1s 200
+	// bad limit "100/s brust 200": column 7: unknown word "brust", did you mean "burst"?
+}
+
+// A program can use a bucket without a store.
+func ExampleBucket() {
+	plan, err := bucket.NewPlan(bucket.Limit{Tokens: 100, Per: time.Second, Burst: 200}, time.Unix(0, 0))
+	if err != nil {
+		panic(err)
+	}
+	var b bucket.Bucket
+	fmt.Println(b.Take(0, plan, 150).Allowed, b.Take(0, plan, 150).RetryAfter)
+	// Output:
+	// true 1s
 }

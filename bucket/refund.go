@@ -1,164 +1,89 @@
 package bucket
 
-import (
-	"slices"
-	"strings"
-)
+import "math/bits"
 
-// This file rolls back the charges of a failed attempt: see charges.go.
+// A refund must not return tokens that refill has already replaced: see "Refund" in proofs.go.
 
-// A Hold is an attempt's right to refund one of TakeFor's charges with Store.Refund.
-type Hold struct {
-	attempt Attempt
-	charge  *charge
+// A Receipt has the data about a Take that Bucket.Refund needs.
+type Receipt struct {
+	units int64 // taken units
+	owed  int64 // debt as of at, without these units
+	at    int64 // a tick, or a window's ID
 }
 
-// Of returns the partition and the key of the held charge.
-func (h *Hold) Of() (part int, key string) { return h.charge.part, h.charge.perKey.key.key }
+// Units returns the number of units that were taken.
+func (r Receipt) Units() int64 { return r.units }
 
-// Refund idempotently releases a failed attempt's holds. A charge without other holds is refunded,
-// less refill (see Bucket.Refund), and its request ID becomes reusable. There is no refund after a
-// reset, a limit change other than a quota's or window's amount, or a handoff (see Cancel).
-func (s *Store) Refund(now Instant, holds []Hold) {
-	for i := range holds {
-		s.refundHold(now, &holds[i])
-	}
+// Without returns r minus leased units, which refill cannot pay.
+func (r Receipt) Without(units int64) Receipt {
+	r.owed -= units
+	return r
 }
 
-func (s *Store) refundHold(now Instant, h *Hold) {
-	if sh, _, err := s.lockHeld(now, h.charge.part); err == nil {
-		defer sh.mu.Unlock()
-		s.releaseHold(now, h.charge, h.attempt)
-	}
+// WasFull reports whether r's units were taken from a full bucket.
+func (r Receipt) WasFull() bool { return r.owed <= 0 }
+
+// Receipt returns the receipt for an allowed Take of cost, which must be the last change to b.
+func (b *Bucket) Receipt(p *Plan, cost int64) Receipt {
+	return Receipt{units: cost * p.p, owed: b.debt - cost*p.p, at: b.at}
 }
 
-// Cancel releases the attempt's hold on r's charge like Refund, even if it was imported. It returns
-// ErrMoved if the partition is not held here.
-func (s *Store) Cancel(now Instant, part int, r *Request, by Attempt) error {
-	if !s.table.hasPartition(part) {
-		return ErrMoved
-	}
-	sh, _, err := s.lockHeld(now, part)
-	if err != nil {
-		return err
-	}
-	defer sh.mu.Unlock()
-	s.refunds.eachChargeOf(part, r, by, func(c *charge) { s.releaseHold(now, c, by) })
-	if r.Durability == Sync && r.Limit.Tokens == 0 && r.ID == "" { // see cancellation
-		all := s.refunds.ensureShard(s.table.shardIndex(part))
-		all.canceled = all.canceled.with(now, by)
-	}
-	return nil
+// Refund returns r's tokens, except those already refilled, so it never creates tokens. It reports
+// the units refunded. Use a receipt only once.
+//
+// since is the units by which anything but refill lowered the debt after r. Other Refunds count
+// only if the limit refills. An overestimate is safe. Receipts survive Merge, but if now predates
+// the last time seen before it, Refund may return one tick's refill too much.
+func (b *Bucket) Refund(now Instant, p *Plan, r Receipt, since int64) (units int64) {
+	return b.Give(now, p, min(r.units, b.Slack(now, p, r, since)))
 }
 
-// RetellHolds makes Changes resend a partition's unacknowledged hold changes.
-func (s *Store) RetellHolds(part int) {
-	if !s.table.hasPartition(part) {
-		return
-	}
-	sh := s.table.shardOf(part)
-	sh.mu.Lock()
-	defer sh.mu.Unlock()
-	s.refunds.markUnconfirmed(part)
+// Slack returns the maximum refund for r in units, ignoring how many r took.
+func (b *Bucket) Slack(now Instant, p *Plan, r Receipt, since int64) int64 {
+	return p.kind.slack(now, p, *b, r, since)
 }
 
-// ImportedHolds returns the refundable tokens of key's imported charges by attempt, or nil.
-func (s *Store) ImportedHolds(now Instant, part int, key string) (tokens map[Attempt]int64) {
-	if !s.table.hasPartition(part) {
-		return nil
-	}
-	sh := s.table.shardOf(part)
-	sh.mu.Lock()
-	defer sh.mu.Unlock()
-	return s.refunds.importedTokens(now, part, key)
+// SlackBefore returns the Slack that r had just before a later Take, under a limit that refills and
+// has no queue.
+func (r Receipt) SlackBefore(p *Plan, later Receipt) int64 {
+	return r.minDebt(p, p.lastTake(later.at), 0)
 }
 
-// The methods below require the shard lock.
-
-// releaseHold refunds c if this was its last hold.
-func (s *Store) releaseHold(now Instant, c *charge, by Attempt) {
-	if !s.refunds.releaseHold(c, by) {
-		return
+// minDebt returns a lower bound on the debt from r until the given tick, including r's units, or 0
+// if the bucket may have been full.
+func (r Receipt) minDebt(p *Plan, until, since int64) int64 {
+	hi, paid := bits.Mul64(uint64(max(0, until-r.at)), uint64(p.n))
+	if hi != 0 || paid >= MaxDebt || since >= MaxDebt {
+		return 0
 	}
-	if c.refunded {
-		s.refundCharge(now, c)
-	}
-	s.refunds.queueHold(c, by)
+	return max(0, r.units+r.owed-int64(paid)-max(since, 0))
 }
 
-func (s *Store) refundCharge(now Instant, c *charge) {
-	if c.round != 0 && !s.cancelReservation(now, c) {
-		return // the reservation was settled, or has expired
-	}
-	i, r := s.table.shardIndex(c.part), s.table.find(c.part, c.perKey.key.key)
-	if c.id != "" && c.perKey.named[c.name] == c { // otherwise the ID left the cache, and has been charged again
-		s.ids.forget(c.part, c.id, c.perKey.key.key)
-		if r != nil && !c.ephemeral {
-			s.queueID(c.part, r, c.id)
-			s.tracker.markChanged(c.part, r, lowered)
-		}
-	}
-	if s.extras.steps.slides(r) {
-		s.extras.refresh(now, i, r)
-		if c.refundedUnits = s.extras.steps.refund(now, i, r, c.take, c.receipt.Units()); c.refundedUnits > 0 && !c.ephemeral {
-			s.tracker.markChanged(c.part, r, lowered)
-		}
-		return
-	}
-	if r == nil || !compatiblePlans(s.plans.at(r.plan()), c.plan) {
-		return
-	}
-	s.extras.refresh(now, i, r)
-	slack := s.refunds.maxRefund(now, r, c)
-	if c.refundedUnits = r.bucket.Give(now, c.plan, min(c.receipt.Units(), slack)); c.refundedUnits <= 0 {
-		return
-	}
-	s.refunds.recordRefund(i, r, slack, c.refundedUnits, c.inOneCopy)
-	if l := s.extras.returnableOf(i, r); l != nil && (c.round == 0 || c.plan.Refills()) { // see cancelReservation
-		l.noteRefund(slack, c.refundedUnits)
-	}
-	s.extras.refresh(now, i, r)
-	if !c.ephemeral {
-		s.tracker.markChanged(c.part, r, lowered)
-	}
+// Below returns an empty receipt for the debt that precedes r's units. since is as in Refund.
+func (r Receipt) Below(since int64) Receipt {
+	return Receipt{owed: r.owed - min(max(since, 0), MaxDebt), at: r.at}
 }
 
-// holdCharge adds the attempt's hold to item's new charge or, for a duplicate request, to the
-// original. round is the Reserved.Round of the reservation that item made, or 0.
-func (tx *txn) holdCharge(item *Item, round uint64) {
-	r, part := item.Request, item.Partition
-	if item.receipt.Units() == 0 {
-		if c := tx.s.refunds.joinCharge(tx.now, part, r, tx.by); c != nil {
-			tx.holds = append(tx.holds, Hold{tx.by, c})
-		}
-		return
+// Covers reports whether r's debt is at least o's, under a refilling limit, so that refunding units
+// above r does not lower o. since applies to o, as in Refund.
+func (r Receipt) Covers(p *Plan, o Receipt, since int64) bool {
+	at := max(r.at, o.at)
+	return r.minDebt(p, at, 0) >= o.minDebt(p, at, since)
+}
+
+// ReceiptOf returns a receipt for units taken from a copy of b, refundable up to slack.
+func (b *Bucket) ReceiptOf(now Instant, p *Plan, units, slack int64) Receipt {
+	r := Receipt{units: units, owed: min(max(slack, 0), MaxDebt) - units, at: p.floor(now)}
+	if p.HasWindows() {
+		_, r.at = p.kind.read(now, p, *b)
 	}
-	if tx.by == (Attempt{}) {
-		tx.s.refunds.forgetName(part, r)
-		return
+	return r
+}
+
+// lastTake returns an upper bound on the tick of the last admission, given Bucket.at.
+func (p *Plan) lastTake(at int64) int64 {
+	if p.tick == 1 {
+		return at
 	}
-	if tx.charges == nil {
-		tx.holds = slices.Grow(tx.holds, len(tx.items))
-		tx.charges = make([]charge, len(tx.items))
-	}
-	c := &tx.charges[len(tx.holds)]
-	*c = charge{
-		part: part, id: strings.Clone(r.ID), name: chargeName(r.ID),
-		plan: tx.s.plans.at(item.plan), until: tx.now + Instant(HoldFor), round: round,
-		ephemeral: r.Durability == Ephemeral, attemptBuf: [1]Attempt{tx.by},
-	}
-	if c.plan.Slides() {
-		c.take = tx.s.extras.steps.latest(tx.s.table.shardIndex(part), tx.s.table.find(part, r.Key))
-	}
-	if tx.by.Asker == 0 {
-		c.until = tx.now + Instant(localHoldFor)
-	}
-	c.attempts = c.attemptBuf[:]
-	tx.s.refunds.addCharge(tx.now, r.Key, c)
-	c.setRefundable(item.receipt, tx.work[item.work].bucket.Slack(tx.now, c.plan, item.receipt, 0))
-	if r.Durability == Sync {
-		tx.s.refunds.nameCharge(c)
-		tx.s.refunds.queueHold(c, tx.by)
-	}
-	tx.holds = append(tx.holds, Hold{tx.by, c})
+	return at + 1
 }

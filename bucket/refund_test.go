@@ -2,238 +2,304 @@ package bucket
 
 import (
 	"fmt"
-	"math"
-	"slices"
+	"math/big"
 	"testing"
 	"time"
 
+	"github.com/noriahq/noria/bucket/internal/ideal"
 	"pgregory.net/rapid"
-
-	"github.com/noriahq/noria/bucket/limit"
 )
 
-// A refundFixture is a store with one key. take returns holds, the handles for a refund.
-type refundFixture struct {
-	*testing.T
-	s *Store
+// The step "hold" takes tokens and keeps the Receipt, which a later "refund" needs to undo it.
+
+type refundScenario struct {
+	Limit Limit
+	Start int64
+	Steps []refundStep
 }
 
-func (h refundFixture) take(now time.Duration, l Limit, cost int64) []Hold {
-	h.Helper()
-	items := []Item{{Request: &Request{Key: "k", Limit: l, Cost: cost}}}
-	holds, err := h.s.TakeAll(Instant(now), items, true)
-	if err != nil || !items[0].Decision.Allowed {
-		h.Fatalf("Take of %d at %v = %+v, %v", cost, now, items[0].Decision, err)
-	}
-	return holds
+type refundStep struct {
+	Do   string
+	Step step
+	Pick int // index of a receipt or a copy
 }
 
-func (h refundFixture) remains(now time.Duration, l Limit, want int64) {
-	h.Helper()
-	if d, err := h.s.Take(Instant(now), 0, &Request{Key: "k", Limit: l}); err != nil || d.Remaining != want {
-		h.Errorf("at %v %d remain, want %d (%v)", now, d.Remaining, want, err)
-	}
-}
-
-func TestRefundExcludesEarlierRefundsAndRefill(t *testing.T) {
-	h := refundFixture{t, storeOf(t, StoreConfig{Partitions: 1})}
-	l := Limit{Tokens: 1, Per: time.Second, Burst: 10}
-	first := h.take(0, l, 9)
-	second := h.take(0, l, 1)
-	h.s.Refund(0, first)
-	h.remains(0, l, 9)
-	h.take(time.Second, l, 10) // the bucket was full for a moment
-	h.s.Refund(Instant(time.Second), second)
-	h.remains(time.Second, l, 0)
-}
-
-func TestNoRefundAfterLimitChange(t *testing.T) {
-	h := refundFixture{t, storeOf(t, StoreConfig{Partitions: 1})}
-	slow, fast := Limit{Tokens: 1, Per: time.Hour, Burst: 10}, Limit{Tokens: 1000, Per: time.Second, Burst: 10}
-	h.take(0, slow, 9)
-	hold := h.take(0, slow, 1)
-	h.take(0, fast, 0)
-	if d, err := h.s.Take(0, 0, &Request{Key: "k", Limit: fast, Cost: 1}); err != nil || d.Allowed {
-		t.Fatalf("Take = %+v, %v; want a denial", d, err)
-	}
-	h.take(time.Second, slow, 10) // the bucket was full under the other limit
-	h.s.Refund(Instant(time.Second), hold)
-	h.remains(time.Second, slow, 0)
-}
-
-func TestNoRefundAfterReset(t *testing.T) {
-	h := refundFixture{t, storeOf(t, StoreConfig{Partitions: 1})}
-	l := Limit{Burst: 10}
-	hold := h.take(0, l, 10)
-	if err := h.s.Reset(0, "k"); err != nil {
-		t.Fatal(err)
-	}
-	h.take(0, l, 10)
-	h.s.Refund(0, hold)
-	h.remains(0, l, 0)
-}
-
-func TestQuotaRefundsInAnyOrder(t *testing.T) {
-	h := refundFixture{t, storeOf(t, StoreConfig{Partitions: 1})}
-	l := Limit{Burst: 10}
-	first, second, third := h.take(0, l, 2), h.take(0, l, 3), h.take(0, l, 5)
-	h.s.Refund(0, third)
-	h.s.Refund(0, first)
-	h.remains(0, l, 7)
-	h.s.Refund(Instant(year), second)
-	h.remains(0, l, 10)
-}
-
-func TestDuplicateIDInOneCheckIsChargedOnce(t *testing.T) {
-	h := refundFixture{t, storeOf(t, StoreConfig{Partitions: 1})}
-	l := Limit{Burst: 10}
-	r := Request{Key: "k", Limit: l, Cost: 3, ID: "id"}
-	again, peek := r, r
-	peek.Cost = 0
-	items := []Item{{Request: &peek}, {Request: &r}, {Request: &again}}
-	holds, err := h.s.TakeAll(0, items, true)
-	if err != nil || len(holds) != 1 {
-		t.Fatalf("TakeAll = %v, %v; want one hold", holds, err)
-	}
-	if got, want := items[2].Decision, items[1].Decision; got != want || got.Remaining != 7 {
-		t.Errorf("decisions %+v and %+v, want one with 7 remaining", want, got)
-	}
-	h.remains(0, l, 7)
-	h.s.Refund(0, holds)
-	h.remains(0, l, 10)
-}
-
-func TestCreditOverflowNeverEnlargesRefund(t *testing.T) {
-	for _, r := range []credits{
-		{refundedInOneCopy: 1 << 63, forgotten: 1 << 63},
-		{refundedInOneCopy: math.MaxUint64, forgotten: math.MaxUint64},
-		{refundedInOneCopy: limit.MaxDebt, forgotten: limit.MaxDebt},
-	} {
-		if got := r.since(credits{}, true); got != limit.MaxDebt {
-			t.Errorf("%+v since nothing = %d, want %d", r, got, int64(limit.MaxDebt))
-		}
-	}
-	if got := (credits{refundedInOneCopy: 2, forgotten: 1}).since(credits{refundedInOneCopy: math.MaxUint64}, true); got != 4 {
-		t.Errorf("4 tokens since a count wrapped = %d", got)
-	}
-}
-
-// In any release order and across handoffs, refunded attempts cost at most the refill while they
-// were open, and never create tokens.
-func TestOverlappingRefunds(t *testing.T) {
-	rapid.Check(t, func(rt *rapid.T) {
-		l := Limit{Tokens: rapid.SampledFrom([]int64{1, 7, 1000}).Draw(rt, "tokens"), Per: time.Hour, Burst: 1000}
-		stores, without := [2]*Store{storeOf(t, StoreConfig{}), storeOf(t, StoreConfig{})}, storeOf(t, StoreConfig{})
-		stores[1].Freeze(0)
-		if rapid.Bool().Draw(rt, "refills fast") {
-			l.Per = time.Second
-		}
-		l.Queue = rapid.Int64Range(0, 1).Draw(rt, "queue")
-		const began = Instant(time.Second)
-		now, open, made := began, []Attempt(nil), uint64(0)
-		refund := map[Attempt]func(){}
-		hasIDs := rapid.Bool().Draw(rt, "request IDs")
-		request := func(cost int64, by Attempt) *Request {
-			r := &Request{Key: "k", Limit: l, Cost: cost}
-			if hasIDs && by != (Attempt{}) {
-				r.ID = fmt.Sprint(by.Number)
-			}
-			return r
-		}
-		take := func(s *Store, cost int64, by Attempt) {
-			items := []Item{{Request: request(cost, by)}}
-			holds, err := s.TakeFor(now, items, by)
-			if err != nil || !items[0].Decision.Allowed {
-				rt.Fatalf("a take of %d: %+v, %v", cost, items[0].Decision, err)
-			}
-			refund[by] = func() { s.Refund(now, holds) }
-		}
-		release := func(i int) {
-			refund[open[i]]()
-			if err := stores[0].Cancel(now, 0, request(0, open[i]), open[i]); err != nil {
-				rt.Fatal(err)
-			}
-			open = slices.Delete(open, i, i+1)
-		}
-		for range rapid.IntRange(1, 40).Draw(rt, "steps") {
-			now += Instant(rapid.SampledFrom([]time.Duration{
-				0, time.Microsecond, 3 * time.Millisecond, 200 * time.Millisecond,
-			}).Draw(rt, "pause"))
-			cost := rapid.Int64Range(1, 20).Draw(rt, "cost")
-			switch step := rapid.IntRange(-1, 5).Draw(rt, "step"); {
-			case step < 0 && l.Queue == 0: // a limit with a queue has no reservations
-				made++
-				reserveAndSettle(rt, stores[0], now, l, fmt.Sprint("reserved ", made), cost)
-				take(without, cost, Attempt{})
-			case step <= 0:
-				take(stores[0], cost, Attempt{})
-				take(without, cost, Attempt{})
-			case step == 1:
-				movePartition(t, now, 0, stores[0], stores[1])
-				stores[0], stores[1] = stores[1], stores[0]
-			case step < 4 || len(open) == 0:
-				made++
-				open = append(open, Attempt{1, made})
-				take(stores[0], cost, open[len(open)-1])
-			default:
-				release(rapid.IntRange(0, len(open)-1).Draw(rt, "attempt"))
-			}
-		}
-		for len(open) > 0 {
-			if len(open)%2 == 0 { // so that the holds are imported ones
-				movePartition(t, now, 0, stores[0], stores[1])
-				stores[0], stores[1] = stores[1], stores[0]
-			}
-			release(rapid.IntRange(0, len(open)-1).Draw(rt, "attempt"))
-		}
-		got, want := stores[0].timeToFull(now, "k", l), without.timeToFull(now, "k", l)
-		if refill := now.Sub(began) + time.Millisecond; got < want || got > want+refill {
-			rt.Fatalf("the bucket is full after %v, and without the attempts after %v", got, want)
+func refundScenarios() *rapid.Generator[refundScenario] {
+	return rapid.Custom(func(t *rapid.T) refundScenario {
+		return refundScenario{
+			Limit: drawSteady(t),
+			Start: rapid.Int64Range(0, int64(year)).Draw(t, "start"),
+			Steps: rapid.SliceOfN(rapid.Custom(func(t *rapid.T) refundStep {
+				return refundStep{
+					Do: rapid.SampledFrom([]string{
+						"take", "take", "take", "hold", "hold", "refund", "refund", "merge", "charge",
+					}).Draw(t, "do"),
+					Step: drawStep(t),
+					Pick: rapid.IntRange(0, 100).Draw(t, "pick"),
+				}
+			}), 1, 40).Draw(t, "steps"),
 		}
 	})
 }
 
-func reserveAndSettle(t *rapid.T, s *Store, now Instant, l Limit, id string, cost int64) {
-	if d, err := s.Take(now, 0, &Request{Key: "k", Limit: l, Cost: cost + 30, ID: id, Reserve: time.Minute}); err != nil || !d.Allowed {
-		t.Fatal(d, err)
-	}
-	if _, err := s.Settle(now, 0, &Settlement{Key: "k", ID: id, Cost: cost}); err != nil {
-		t.Fatal(err)
-	}
+// A refunder is Bucket.Refund, or has a planted bug.
+type refunder func(b *Bucket, now Instant, p *Plan, r Receipt, since int64) int64
+
+type refundableTake struct {
+	index   int // index in the admissions
+	receipt Receipt
+	given   int64 // tokens that all earlier refunds have returned
 }
 
-func (s *Store) timeToFull(now Instant, key string, l Limit) time.Duration {
-	d, _ := s.Take(now, 0, &Request{Key: key, Limit: l}) // an error shows as a wrong time
-	return d.ResetAfter
+type refundChecker struct {
+	checker
+	b      Bucket
+	refund refunder
+
+	held   []refundableTake
+	given  int64
+	undone map[int]bool // refunded admissions
+	extra  map[int]bool // admissions that are charges
+	copies []Bucket
+	latest int64 // the latest reading of the clock
+	merged int64 // the latest reading at the last merge; later refunds use no older one
 }
 
-// Settling a later reservation does not reduce a charge's refund. After settling an earlier one,
-// the refund is only what refill has left.
-func TestRefundAfterSettlement(t *testing.T) {
-	l := Limit{Tokens: 1, Per: time.Second, Burst: 100}
-	reserve := func(h refundFixture) {
-		if d, err := h.s.Take(0, 0, &Request{Key: "k", Limit: l, Cost: 50, ID: "r", Reserve: time.Minute}); err != nil || !d.Allowed {
-			t.Fatal(d, err)
+// verifyRefunds plays s, and checks that unrefunded admissions stay within the limit and that
+// refunds create no tokens.
+func verifyRefunds(s refundScenario, refund refunder, loose bool) error {
+	p, err := NewPlan(s.Limit, time.Unix(0, 0))
+	if err != nil {
+		return err
+	}
+	d := refundChecker{refund: refund, undone: make(map[int]bool), extra: make(map[int]bool)}
+	d.checker = checker{p: p, ideal: newIdeal(s.Limit), now: s.Start}
+	for i, st := range s.Steps {
+		d.advance(st.Step)
+		d.latest = max(d.latest, d.now)
+		if st.Do == "refund" {
+			d.now = max(d.now, d.merged)
+		}
+		if !d.step(st) {
+			break
+		}
+		if err := d.checkDebt(); err != nil && !loose {
+			return fmt.Errorf("%v (ticks of %dns that pay %d/%d tokens), step %d %v at %d: %w",
+				s.Limit, p.tick, p.n, p.p, i, st, d.now, err)
 		}
 	}
-	settle := func(h refundFixture, cost int64) {
-		if _, err := h.s.Settle(0, 0, &Settlement{Key: "k", ID: "r", Cost: cost}); err != nil {
+	var kept []ideal.Admission
+	for i, a := range d.admitted {
+		if !d.undone[i] && !d.extra[i] {
+			kept = append(kept, a)
+		}
+	}
+	return newIdeal(s.Limit).CheckAdmitted(kept)
+}
+
+// checkDebt compares the debt with an ideal bucket that never saw the refunded takes.
+func (d *refundChecker) checkDebt() error {
+	m := newIdeal(d.p.Limit())
+	for i, a := range d.admitted {
+		if !d.undone[i] {
+			m.Full = new(big.Int).Add(ideal.Max(m.Full, m.Gain(a.At)), m.Units(a.Cost))
+		}
+	}
+	debt, at := d.b.readTicks(Instant(d.now), d.p)
+	full := new(big.Int).Mul(big.NewInt(debt), m.Units(1))
+	full.Div(full, big.NewInt(d.p.p)).Add(full, m.Gain(at*d.p.tick))
+	if m.Full.Cmp(ideal.Max(full, m.Gain(max(d.now, d.ideal.Last)))) > 0 {
+		return fmt.Errorf("the bucket is full at %v/%d ns, at %v/%[2]d without what was refunded", full, d.p.limit.Tokens, m.Full)
+	}
+	return nil
+}
+
+// step plays st. It returns false if the clock would overflow.
+func (d *refundChecker) step(st refundStep) bool {
+	now := Instant(d.now)
+	switch st.Do {
+	case "take", "hold":
+		cost := d.cost(st.Step)
+		d.last = d.b.Take(now, d.p, cost)
+		if !d.last.Allowed || cost == 0 {
+			break
+		}
+		if !d.reaches(d.last.Delay) {
+			return false
+		}
+		if st.Do == "hold" {
+			d.held = append(d.held, refundableTake{len(d.admitted), d.b.Receipt(d.p, cost), d.given})
+		}
+		d.admit(now+Instant(d.last.Delay), cost)
+	case "charge":
+		cost := d.cost(st.Step)
+		if debt, _ := d.b.readTicks(now, d.p); cost > 0 && d.p.limit.Queue == 0 && debt+d.p.Units(cost) <= MaxDebt {
+			d.b.Charge(now, d.p, cost)
+			d.extra[len(d.admitted)] = true
+			d.admit(now, cost)
+		}
+	case "refund":
+		if len(d.held) > 0 {
+			i := st.Pick % len(d.held)
+			h := d.held[i]
+			d.held = append(d.held[:i], d.held[i+1:]...)
+			since := d.given - h.given
+			if d.p.n == 0 {
+				since = 0
+			}
+			units := d.refund(&d.b, now, d.p, h.receipt, since)
+			d.given += units
+			if units > 0 {
+				d.ideal.Last = max(d.ideal.Last, d.now) // the bucket has seen the time d.now
+			}
+			d.undone[h.index] = true
+		}
+	case "merge":
+		if len(d.copies) > 0 {
+			d.b.Merge(d.p, d.copies[st.Pick%len(d.copies)])
+			d.merged = d.latest
+		}
+	}
+	d.copies = append(d.copies, d.b)
+	return true
+}
+
+func (d *refundChecker) admit(at Instant, cost int64) {
+	d.ideal.Last = max(d.ideal.Last, d.now)
+	d.admitted = append(d.admitted, ideal.Admission{At: max(int64(at), d.ideal.Last), Cost: cost})
+}
+
+func TestRefundsKeepTheBound(t *testing.T) {
+	checkMany(t, 50, func(t *rapid.T) {
+		if err := verifyRefunds(refundScenarios().Draw(t, "scenario"), (*Bucket).Refund, false); err != nil {
 			t.Fatal(err)
 		}
+	})
+}
+
+// retakenRefund takes all tokens of the first refund again before the second.
+func retakenRefund() refundScenario {
+	do := func(do, move string, part int64, cost string) refundStep {
+		return refundStep{Do: do, Step: step{Move: move, Part: part, Cost: cost}}
 	}
-	for _, cost := range []int64{0, 10} {
-		h := refundFixture{t, storeOf(t, StoreConfig{Partitions: 1})}
-		holds := h.take(0, l, 4)
-		reserve(h)
-		settle(h, cost)
-		h.s.Refund(0, holds)
-		h.remains(0, l, 100-cost)
+	return refundScenario{Limit: Limit{Tokens: 1, Per: time.Second, Burst: 5}, Steps: []refundStep{
+		do("hold", "", 3, "few"), do("hold", "", 0, "one"), do("refund", "", 0, ""),
+		do("take", "token", 1000, "all"), do("refund", "", 0, ""), do("take", "", 0, "one"),
+	}}
+}
+
+func TestCheckerFindsExcessRefunds(t *testing.T) {
+	for name, bug := range map[string]refunder{
+		"gives everything": func(b *Bucket, now Instant, p *Plan, r Receipt, _ int64) int64 {
+			debt, at := b.readTicks(now, p)
+			units := min(debt, r.units)
+			b.debt, b.at = debt-units, at
+			return units
+		},
+		"forgets other refunds": func(b *Bucket, now Instant, p *Plan, r Receipt, _ int64) int64 {
+			return b.Refund(now, p, r, 0)
+		},
+		"forgets the queue": func(b *Bucket, now Instant, p *Plan, r Receipt, since int64) int64 {
+			return b.Refund(now, changedPlan(p, func(q *Plan) { q.kind = steady{} }), r, since)
+		},
+		"uses the current debt as the minimum": func(b *Bucket, now Instant, p *Plan, r Receipt, since int64) int64 {
+			debt, _ := b.readTicks(now, p)
+			r.owed = max(r.owed, debt)
+			r.at = p.floor(now)
+			return b.Refund(now, p, r, since)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			d := retakenRefund()
+			for seed := range 20_000 {
+				if err := verifyRefunds(d, bug, true); err != nil {
+					t.Logf("scenario %d: %v", seed, err)
+					return
+				}
+				d = refundScenarios().Example(seed)
+			}
+			t.Error("no scenario finds the bug")
+		})
 	}
-	h := refundFixture{t, storeOf(t, StoreConfig{Partitions: 1})}
-	reserve(h)
-	holds := h.take(0, l, 4)
-	settle(h, 0)
-	h.take(3*time.Second, l, 20)
-	h.s.Refund(Instant(3*time.Second), holds)
-	h.remains(3*time.Second, l, 80)
+}
+
+// A refund is complete if the prior debt covers the refill since the take.
+func TestRefundAmounts(t *testing.T) {
+	second := Instant(time.Second)
+	steady := Limit{Tokens: 10, Per: time.Second, Burst: 100}
+	for _, c := range []struct {
+		name   string
+		limit  Limit
+		before int64 // taken before
+		after  int64 // taken after
+		at     Instant
+		want   int64 // tokens returned, out of 20
+	}{
+		{"immediately", steady, 0, 0, 0, 20},
+		{"immediately, others after it", steady, 0, 50, 0, 20},
+		{"when half is refilled", steady, 0, 0, second, 10},
+		{"when all is refilled", steady, 0, 0, 2 * second, 0},
+		{"when all is refilled and taken again", steady, 0, 80, 2 * second, 0},
+		{"from a busy bucket", steady, 50, 30, 5 * second, 20},
+		{"when a busy bucket was perhaps full", steady, 50, 30, 6 * second, 10},
+		{"when a busy bucket was perhaps full for long", steady, 50, 30, 7 * second, 0},
+		{"a quota, after years", Limit{Burst: 100}, 50, 30, Instant(year), 20},
+		{"a quota, nothing else taken", Limit{Burst: 100}, 0, 0, Instant(year), 20},
+		{"a window", Limit{Burst: 100, Window: Day}, 50, 30, Instant(time.Hour), 20},
+		{"a window, over", Limit{Burst: 100, Window: Day}, 50, 30, Instant(day), 0},
+		{"a queue, the last in it", Limit{Tokens: 10, Per: time.Second, Burst: 20, Queue: 100}, 50, 0, second, 20},
+		{"a queue, others behind", Limit{Tokens: 10, Per: time.Second, Burst: 20, Queue: 100}, 50, 20, second, 0},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			p := planOf(t, c.limit)
+			var b Bucket
+			take := func(tokens int64) {
+				for ; tokens > 0; tokens -= 10 {
+					if d := b.Take(0, p, min(tokens, 10)); !d.Allowed {
+						t.Fatalf("denied: %+v", d)
+					}
+				}
+			}
+			take(c.before)
+			b.Take(0, p, 20)
+			r := b.Receipt(p, 20)
+			take(c.after)
+			if got, want := b.Refund(c.at, p, r, 0), c.want*p.p; got != want {
+				t.Errorf("Refund = %d/%d tokens, want %d", got, p.p, c.want)
+			}
+		})
+	}
+}
+
+// Refunds of overlapping takes, in either order, create no tokens, however much is refilled and
+// taken between them. Random scenarios rarely have that shape, so this test tries all small ones.
+func TestOverlappingRefundsCreateNoTokens(t *testing.T) {
+	const burst = 8
+	p := planOf(t, Limit{Tokens: 1, Per: time.Second, Burst: burst})
+	check := func(costs [2]int64, first int, now Instant, retaken int64) {
+		var b Bucket
+		var receipts [2]Receipt
+		for i, cost := range costs {
+			b.Take(0, p, cost)
+			receipts[i] = b.Receipt(p, cost)
+		}
+		since := b.Refund(0, p, receipts[first], 0)
+		if !b.Take(now, p, retaken).Allowed {
+			return
+		}
+		b.Refund(now, p, receipts[1-first], since)
+		if left := b.Take(now, p, 0).Remaining; left > burst-retaken {
+			t.Fatalf("costs %v, take %d refunded first: %d tokens are left just after taking %d at %v", costs, first, left, retaken, now)
+		}
+	}
+	for a := int64(1); a < burst; a++ {
+		for b := int64(1); a+b <= burst; b++ {
+			for seconds := range Instant(burst) {
+				for retaken := range int64(burst + 1) {
+					check([2]int64{a, b}, 0, seconds*Instant(time.Second), retaken)
+					check([2]int64{a, b}, 1, seconds*Instant(time.Second), retaken)
+				}
+			}
+		}
+	}
 }

@@ -1,210 +1,115 @@
 package bucket
 
 import (
-	"encoding/binary"
-	"hash/maphash"
+	"fmt"
 	"time"
-
-	"github.com/noriahq/noria/bucket/internal/steps"
-	"github.com/noriahq/noria/bucket/limit"
 )
 
-// This file makes sliding windows exact by logging each take. A reservation is returnable only
-// while its take is in the window.
+// sliding admits at most Burst tokens in any interval of length Per.
+//
+// A Bucket stores one timestamp, so all its tokens return Per after the last take. That is safe but
+// too strict, so a Store also logs each take, and lowers the debt as they expire.
+type sliding struct{}
 
-// MaxStepBytes is the maximum length of State.Steps.
-const MaxStepBytes = steps.MaxBytes
+const (
+	minSliding = time.Millisecond
+	maxSliding = 3650 * day
+)
 
-// A stepTable stores each sliding window's log of steps (timestamped counts), whose sum is the
-// bucket's debt. Decisions use the bucket, and writes update the log. Only the log lowers the debt.
-type stepTable struct {
-	table *table
-	plans *plans
+// exactSliding is the largest sliding window, in tokens, that keeps the exact time of each take.
+const exactSliding = 32
 
-	byShard []map[logID]packedLog // guarded by the shard's mu
-}
-
-// A logID is a seeded hash of key and partition. With 10 million keys, the chance of any collision
-// within a shard is 1 in 300 million. Storing keys would take a third more memory.
-type logID uint64
-
-func (t *stepTable) idOf(r *record) logID {
-	return logID(maphash.String(t.table.seed, r.key())) + logID(tagPartition(r.tag, t.table.width))
-}
-
-// A packedLog has the Oldest time of a steps.Log in 8 bytes, its Own writer in 4, and its encoding from that time.
-type packedLog string
-
-func packLog(log *steps.Log) packedLog {
-	b := binary.BigEndian.AppendUint64(make([]byte, 0, 512), uint64(log.Oldest()))
-	return packedLog(log.Append(binary.BigEndian.AppendUint32(b, log.Own()), log.Oldest()))
-}
-
-func (p packedLog) oldest() Instant { return Instant(binary.BigEndian.Uint64([]byte(p[:8]))) }
-
-func (p packedLog) unpack() (log steps.Log) {
-	if p != "" {
-		log, _ = steps.Decode(string(p[12:]), p.oldest(), binary.BigEndian.Uint32([]byte(p[8:12]))) // packLog has encoded it
+func (sliding) parse(p *parser) Limit {
+	l := Limit{Window: Sliding, Burst: p.count(fieldBurst)}
+	if !p.skip("per") {
+		p.unexpected(`"per" and a period, such as "sliding 100 per 1m"`, "per")
 	}
-	return log
+	l.Per = p.period()
+	p.end("end of input")
+	return l
 }
 
-func slide(log *steps.Log, now Instant, p *limit.Plan) {
-	log.Slide(now-Instant(p.Limit().Per), Instant(Never))
+func (sliding) appendText(b []byte, l Limit) []byte {
+	b = appendInt(append(b, "sliding "...), l.Burst)
+	return appendPeriod(append(b, " per "...), l.Per, true)
 }
 
-// timeToFree returns the time until the given tokens of log, or all, have left a window of that period.
-func timeToFree(log *steps.Log, now Instant, period time.Duration, tokens int64) time.Duration {
-	start := now - Instant(period)
-	return log.Freeing(tokens, start).Sub(start)
-}
-
-func (st *State) setSteps(now Instant, log *steps.Log) {
-	st.Steps = string(log.Append(make([]byte, 0, 256), now))
-	st.Debt, st.Left = log.Tokens(), timeToFree(log, now, st.Limit.Per, limit.MaxDebt)
-}
-
-// The methods below require the shard lock.
-
-func (t *stepTable) slides(r *record) bool { return r != nil && t.plans.at(r.plan()).Slides() }
-
-// has reports whether r has a log. A log outlives refunded tokens, so that outdated copies cannot bring them back.
-func (t *stepTable) has(i int, r *record) bool {
-	return t.slides(r) && t.byShard[i][t.idOf(r)] != ""
-}
-
-// load returns a copy of the log of r, which may be nil or under another kind of limit.
-func (t *stepTable) load(i int, r *record) (log steps.Log) {
-	if t.slides(r) {
-		log = t.byShard[i][t.idOf(r)].unpack()
+func (sliding) validate(l Limit) (at field, problem string) {
+	at, problem = validateNonRate(l, "sliding window", "each token returns one period after it was taken", true, false)
+	if problem == "" && (l.Per < minSliding || l.Per > maxSliding) {
+		return fieldPer, fmt.Sprintf("sliding window of %s, expected %v to %dd", appendPeriod(nil, l.Per, true), minSliding, maxSliding/day)
 	}
-	return log
+	return at, problem
 }
 
-// save makes log the state of r, and sets the bucket.
-func (t *stepTable) save(now Instant, i int, r *record, log *steps.Log) {
-	slide(log, now, t.plans.at(r.plan()))
-	r.bucket = limit.SlidingBucket(log.Tokens(), max(now, log.Freeing(limit.MaxDebt, now)))
-	if log.IsEmpty() {
-		t.drop(i, r)
-		return
-	}
-	if t.byShard[i] == nil {
-		t.byShard[i] = make(map[logID]packedLog)
-	}
-	t.byShard[i][t.idOf(r)] = packLog(log)
+func (sliding) supply(l Limit) (tokens int64, shortest, longest time.Duration) {
+	return l.Burst, l.Per, l.Per
 }
 
-func (t *stepTable) drop(i int, r *record) {
-	if t.byShard[i] == nil {
-		return
+func (sliding) windows(Limit) (windows, error) { return nil, nil }
+
+func (sliding) read(now Instant, p *Plan, b Bucket) (debt, at int64) {
+	if int64(now)-b.at >= int64(p.limit.Per) {
+		return 0, int64(now)
 	}
-	delete(t.byShard[i], t.idOf(r))
-	if len(t.byShard[i]) == 0 {
-		t.byShard[i] = nil
+	return b.debt, max(b.at, int64(now))
+}
+
+func (b *Bucket) takeSliding(now Instant, p *Plan, cost int64, d *Decision) {
+	debt, at := sliding{}.read(now, p, *b)
+	if d.Allowed = cost == 0 || debt+cost <= p.empty; d.Allowed && cost > 0 {
+		debt += cost
+		b.debt, b.at = debt, at
+	}
+	d.Remaining = p.Level(debt)
+	if debt > 0 {
+		d.ResetAfter = b.LastTake().Sub(now) + p.limit.Per
+	}
+	if !d.Allowed {
+		d.RetryAfter = d.ResetAfter
 	}
 }
 
-// lower applies change to r's log, and returns the tokens freed.
-func (t *stepTable) lower(now Instant, i int, r *record, change func(*steps.Log)) int64 {
-	log, before := t.load(i, r), r.bucket.Debt()
-	change(&log)
-	t.save(now, i, r, &log)
-	return before - r.bucket.Debt()
+func (sliding) merge(_ *Plan, a, b Bucket) Bucket {
+	return Bucket{debt: max(a.debt, b.debt), at: max(a.at, b.at)}
 }
 
-// refund returns how many of the tokens were still in the window.
-func (t *stepTable) refund(now Instant, i int, r *record, take steps.TakeID, tokens int64) int64 {
-	return t.lower(now, i, r, func(log *steps.Log) { log.Refund(take, tokens) })
+func (sliding) emptyAt(now Instant, p *Plan, since Instant) Bucket {
+	if now.Sub(since) >= p.limit.Per {
+		return Bucket{}
+	}
+	return SlidingBucket(p.empty, since)
 }
 
-// expire frees tokens that left the window, and reports whether there may have been any.
-func (t *stepTable) expire(now Instant, i int, r *record) bool {
-	packed, ok := t.byShard[i][t.idOf(r)]
-	if !ok || now.Sub(packed.oldest()) < t.plans.at(r.plan()).Limit().Per {
-		return false
-	}
-	log := t.load(i, r)
-	t.save(now, i, r, &log)
-	return true
+// arrive builds a bucket from another node's debt.
+func (sliding) arrive(now Instant, _ *Plan, debt int64, _ time.Duration) Bucket {
+	return SlidingBucket(debt, now)
 }
 
-func (t *stepTable) loadUnder(now Instant, i int, r *record, p *limit.Plan) steps.Log {
-	log := t.load(i, r)
-	slide(&log, now, p)
-	return log
+// slack returns the most that r can refund.
+func (sliding) slack(now Instant, p *Plan, b Bucket, r Receipt, since int64) int64 {
+	if max(int64(now), b.at)-r.at >= int64(p.limit.Per) {
+		return 0
+	}
+	return r.minDebt(p, r.at, since)
 }
 
-// syncLog logs any debt beyond r's log as a new take. from is r's previous plan.
-func (t *stepTable) syncLog(now Instant, i int, r *record, from *limit.Plan) {
-	plan := t.plans.at(r.plan())
-	if !plan.Slides() {
-		t.drop(i, r)
-		return
+// Slides reports whether p's limit is a sliding window.
+func (p *Plan) Slides() bool { return p.window == Sliding }
+
+// Resolution returns how late a token of a sliding window may return: 0 up to 32 tokens, and
+// otherwise 1/32 of the period.
+func (p *Plan) Resolution() time.Duration {
+	if p.limit.Burst <= exactSliding {
+		return 0
 	}
-	log := t.loadUnder(now, i, r, plan)
-	if plan.Resolution() < from.Resolution() { // the newest step may be rounded up too far
-		log.Slide(now-Instant(plan.Limit().Per), now)
-	}
-	if tokens := r.bucket.Debt() - log.Tokens(); tokens > 0 {
-		log.Add(r.bucket.LastTake(), plan.Resolution(), tokens)
-	}
-	t.save(now, i, r, &log)
+	return p.limit.Per / exactSliding
 }
 
-// latest identifies r's last take, or is 0 without a sliding window.
-func (t *stepTable) latest(i int, r *record) steps.TakeID {
-	log := t.load(i, r)
-	return log.Latest()
+// SlidingBucket returns a sliding window's bucket with tokens consumed, none after lastTake.
+func SlidingBucket(tokens int64, lastTake Instant) Bucket {
+	return Bucket{debt: tokens, at: int64(lastTake)}
 }
 
-// setTimes corrects d, which took nothing, from r's log. lacking is the request's shortfall.
-func (t *stepTable) setTimes(now Instant, i int, r *record, p *limit.Plan, lacking int64, d *Decision) {
-	log := t.loadUnder(now, i, r, p)
-	if log.Tokens() == 0 {
-		return
-	}
-	d.ResetAfter = timeToFree(&log, now, p.Limit().Per, limit.MaxDebt)
-	if lacking > 0 && d.RetryAfter != Never {
-		d.RetryAfter = timeToFree(&log, now, p.Limit().Per, lacking)
-	}
-}
-
-// expireReturnable makes the oldest reservations nonrefundable once their takes leave the window.
-func (xs *extraTable) expireReturnable(i int, r *record) {
-	open := xs.returnableOf(i, r)
-	if open == nil {
-		return
-	}
-	var gone []*reservation
-	log := xs.steps.load(i, r)
-	for res := range open.all {
-		if log.Has(res.take) {
-			break
-		}
-		gone = append(gone, res)
-	}
-	for _, res := range gone {
-		xs.endReturnable(i, res)
-	}
-}
-
-// syncAfterWrite extends syncLog: debt from another kind of limit becomes one take, to which its
-// reservations then belong.
-func (xs *extraTable) syncAfterWrite(now Instant, i int, r *record, from *limit.Plan) {
-	xs.steps.syncLog(now, i, r, from)
-	open := xs.returnableOf(i, r)
-	if open == nil || !xs.steps.slides(r) || from == xs.plans.at(r.plan()) {
-		return
-	}
-	if !from.Slides() {
-		take, below := xs.steps.latest(i, r), int64(0)
-		for res, least := range open.all {
-			res.take = 0
-			if least-below >= res.cost { // otherwise refill has replaced some of its tokens
-				res.take, below = take, below+res.cost
-			}
-		}
-	}
-	xs.expireReturnable(i, r)
-}
+// LastTake returns a time after which no token was taken from b, which must be under a sliding window.
+func (b *Bucket) LastTake() Instant { return Instant(b.at) }

@@ -1,86 +1,89 @@
 package bucket
 
-import (
-	"math/bits"
+import "math/bits"
 
-	"github.com/noriahq/noria/bucket/limit"
-)
+// This file converts a bucket to another Plan. A smaller burst must not lock the key out for long,
+// and switching back must not gain it tokens.
 
-// maxExactWaivers bounds exact waivers, about 200 bytes each. Further keys get approximate ones. A
-// waiver is debt beyond a lowered burst: see limit.Waiver.
-const maxExactWaivers = 1 << 18
+// A Waiver is the debt that exceeded the burst when a bucket got its current limit, and does not
+// count under it. Refill pays it after the counted debt. See "Another limit" in proofs.go.
+type Waiver struct {
+	Units int64 // in units of the bucket's plan
+	At    int64 // the refill up to this tick is already subtracted from Units
+}
 
-// An approximate waiver needs no extra memory: the record stores only its bit length, which rounds
-// it up. Refill pays it off in one step, once the bucket has been full long enough.
+// NewWaiver returns a waiver of units as of now, or an empty one if p does not refill.
+func (p *Plan) NewWaiver(now Instant, units int64) Waiver {
+	if !p.Refills() {
+		units = 0
+	}
+	return Waiver{min(max(units, 0), MaxDebt), p.ceil(now)}
+}
+
+// Waived returns a waiver of the given units, as of b's last change. Only later refill pays it.
+func (b *Bucket) Waived(units int64) Waiver { return Waiver{units, b.at} }
+
+// Pay returns w minus the refill that b could not use because it was full.
+func (w Waiver) Pay(now Instant, p *Plan, b Bucket) Waiver {
+	from, at := max(w.At, b.at), p.floor(now)
+	if at <= from {
+		return w
+	}
+	debt, _ := b.readTicks(Instant(from*p.tick), p)
+	hi, paid := bits.Mul64(uint64(at-from), uint64(p.n))
+	if hi != 0 || paid > MaxDebt {
+		paid = MaxDebt
+	}
+	rest := int64(paid) - debt
+	if rest <= 0 {
+		return w
+	}
+	return Waiver{max(w.Units-rest, 0), at}
+}
+
+// KeepOwing ensures that b is not full before w.At, when refill starts to pay w.
+func (b *Bucket) KeepOwing(p *Plan, w Waiver) {
+	if w.Units > 0 && b.at < w.At {
+		debt, at := b.readTicks(Instant((w.At-1)*p.tick), p)
+		*b = Bucket{debt: max(debt, p.n), at: at}
+	}
+}
+
+// Convert converts b and its waiver w to another plan, preserving their sum in tokens, rounded up.
+// A window's debt stays for the whole new window, or until refilled.
+func (b *Bucket) Convert(now Instant, from, to *Plan, w Waiver) Waiver {
+	units, at := from.kind.read(now, from, *b)
+	if !from.HasWindows() && !from.Slides() {
+		now = max(now, Instant(at*from.tick)) // a time that b has seen
+	}
+	all := to.Rescale(from, AddDebts(units, w.Units))
+	units = to.Rescale(from, units)
+	units, waived := to.Waive(from, units, all-units)
+	*b = (Bucket{})
+	if units != 0 {
+		b.chargeUnits(now, to, units)
+	}
+	return Waiver{waived, to.ceil(now)}
+}
+
+// Waive splits a debt anew into counted and waived parts after a change to p.
 //
-// Decisions under the lowered limit are unaffected. If the burst grows again, the caller keeps its
-// tokens but may wait longer for more. Rounding up preserves the guarantees of package limit.
-
-// The lowest bits of record.tag store the approximate waiver.
-const (
-	waiverBits = 6
-	waiverMask = 1<<waiverBits - 1
-)
-
-func (r *record) approxWaiver() int64 { return min(int64(1)<<(r.tag&waiverMask)-1, limit.MaxDebt) }
-
-func (r *record) setApproxWaiver(p *limit.Plan, w limit.Waiver) {
-	r.tag = r.entryTag() | uint32(bits.Len64(uint64(w.Units)))
-	r.bucket.KeepOwing(p, w)
-}
-
-// The methods below require the shard lock.
-
-func (xs *extraTable) waiverOf(i int, r *record) limit.Waiver {
-	if x := xs.find(i, r); x != nil {
-		return x.waived
+// If nothing was waived before, only queued turns count beyond the burst. Otherwise late costs
+// count too, so alternating two limits cannot waive each of them.
+func (p *Plan) Waive(from *Plan, debt, waived int64) (counts, waives int64) {
+	if !p.Refills() { // in a quota or a window, all used tokens count
+		return AddDebts(debt, waived), 0
 	}
-	return r.bucket.Waived(r.approxWaiver())
+	was := p.Units(from.limit.Burst)
+	beyond := max(debt-was, 0)
+	if waived == 0 {
+		beyond = min(beyond, p.Units(from.limit.Queue))
+	}
+	again := min(waived, max(p.empty-was, 0))
+	debt += again
+	less := max(debt-p.empty-beyond, 0)
+	return debt - less, waived - again + less
 }
 
-func (xs *extraTable) setWaiver(i int, r *record, w limit.Waiver) {
-	if r.bits&hasExtras == 0 && (w.Units == 0 || xs.waivers.Load() >= maxExactWaivers) {
-		r.setApproxWaiver(xs.plans.at(r.plan()), w)
-		return
-	}
-	x := xs.ensure(i, r)
-	switch had := x.waived.Units > 0; {
-	case w.Units > 0 && !had:
-		xs.waivers.Add(1)
-	case w.Units == 0 && had:
-		xs.waivers.Add(-1)
-	}
-	x.waived = w
-}
-
-// payWaiver pays the waiver from the refill that r's full bucket could not use.
-func (xs *extraTable) payWaiver(now Instant, i int, r *record) {
-	w := xs.waiverOf(i, r)
-	if left := w.Pay(now, xs.plans.at(r.plan()), r.bucket); left.Units == 0 || left != w && r.bits&hasExtras != 0 {
-		xs.setWaiver(i, r, left)
-	}
-}
-
-// refundWithWaiver refunds up to units of a reservation, and returns how many it refunded. most is
-// a lower bound on the debt since the reservation, including waived units. first is how many of the
-// units go to the waiver first.
-//
-// Without the reservation, the waiver would be lower by first and the debt by the rest, and the
-// refill of a full bucket would have paid off the waiver.
-func (xs *extraTable) refundWithWaiver(now Instant, i int, r *record, units, most, first int64) int64 {
-	units = min(units, most)
-	w, plan := xs.waiverOf(i, r), xs.plans.at(r.plan())
-	if w.Units == 0 {
-		return r.bucket.Give(now, plan, units)
-	}
-	own := r.bucket.Give(now, plan, countedPart(units, most, first, w.Units))
-	paid := min(units-own, w.Units)
-	w.Units -= paid
-	xs.setWaiver(i, r, w)
-	return own + paid
-}
-
-// countedPart returns how many of refundWithWaiver's units go to the debt that is not waived.
-func countedPart(units, most, first, waived int64) int64 {
-	return min(units-min(first, waived, units), max(most-waived, 0))
-}
+// AddDebts returns the sum of two debts, at most MaxDebt.
+func AddDebts(a, b int64) int64 { return a + min(b, MaxDebt-a) }

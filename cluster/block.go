@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/bucket/limit"
+	"github.com/noriahq/noria/bucket/store"
 	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
 )
@@ -34,7 +34,7 @@ func (n *Node) Block(ctx context.Context, req bucket.Request, d time.Duration) (
 	if err := req.CheckBlock(d); err != nil {
 		return err
 	}
-	limit.ApplyDefaults(&req)
+	bucket.ApplyDefaults(&req)
 	b := blockCall{holder: &n.holder, Check: protocol.Check{Partition: v.Table.Partition(ring.Hash(req.Key)), Request: req, BlockFor: d}}
 	if err := b.deliver(ctx); err != nil {
 		return err
@@ -58,7 +58,7 @@ func (b *blockCall) deliver(ctx context.Context) error {
 			return err
 		}
 		h.peers.ReleaseAsk(a)
-		if err := b.applyLocal(ctx, budget.deadline); !errors.Is(err, bucket.ErrMoved) {
+		if err := b.applyLocal(ctx, budget.deadline); !errors.Is(err, store.ErrMoved) {
 			return err
 		}
 		if !h.forwarder.awaitHolder(ctx, &budget) {
@@ -67,11 +67,11 @@ func (b *blockCall) deliver(ctx context.Context) error {
 	}
 }
 
-// applyLocal returns bucket.ErrMoved if b must be retried, here or at the next holder.
+// applyLocal returns store.ErrMoved if b must be retried, here or at the next holder.
 func (b *blockCall) applyLocal(ctx context.Context, end bucket.Instant) error {
 	h, now := b.holder, b.holder.self.now()
 	if !h.driver.Decides(now) {
-		return bucket.ErrMoved
+		return store.ErrMoved
 	}
 	if err := h.store.Block(now, int(b.Partition), &b.Request, b.BlockFor); err != nil || b.Request.Durability != bucket.Sync {
 		return err
@@ -79,7 +79,7 @@ func (b *blockCall) applyLocal(ctx context.Context, end bucket.Instant) error {
 	var outcome bucket.Decision
 	h.replicateAll(ctx, []replica{{part: b.Partition, op: protocol.OpBlock, req: &b.Request, d: &outcome, end: end}})
 	if outcome.Degraded {
-		return bucket.ErrMoved
+		return store.ErrMoved
 	}
 	return nil
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/store"
 	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
@@ -97,7 +98,7 @@ func TestBanAfterParallelGuesses(t *testing.T) {
 			if admitted.Load() != 5 {
 				t.Errorf("%v: admitted %d, want 5", durability, admitted.Load())
 			}
-			levels, err := f.Node("a").Levels(t.Context(), []bucket.Match{{Key: r.Key, Limit: r.Limit}})
+			levels, err := f.Node("a").Levels(t.Context(), []store.Match{{Key: r.Key, Limit: r.Limit}})
 			if p := levels[r.Key].Penalty; err != nil || p.Strikes != 1 || p.BannedFor.Round(time.Minute) != time.Hour {
 				t.Errorf("%v: %+v, %v; want one strike and a ban of 1h", durability, p, err)
 			}

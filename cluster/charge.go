@@ -8,7 +8,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/bucket/limit"
+	"github.com/noriahq/noria/bucket/store"
 	"github.com/noriahq/noria/cluster/internal/crash"
 	"github.com/noriahq/noria/cluster/internal/driver"
 	"github.com/noriahq/noria/cluster/internal/peers"
@@ -20,7 +20,7 @@ import (
 )
 
 // Charge deducts a cost that was already incurred, even if it exceeds the bucket's level or burst.
-// The bucket then admits nothing until the overdraft, which bucket.Store.Overdraw bounds, has
+// The bucket then admits nothing until the overdraft, which store.Store.Overdraw bounds, has
 // refilled.
 //
 // The cost is charged once, even if ctx ends. If the holder times out, Charge returns nil and
@@ -38,9 +38,9 @@ func (n *Node) Charge(ctx context.Context, req bucket.Request) (err error) {
 	if err := req.CheckGive(); err != nil || req.Cost == 0 {
 		return err
 	}
-	limit.ApplyDefaults(&req)
+	bucket.ApplyDefaults(&req)
 	if req.ID == "" {
-		req.ID = bucket.NewCostID()
+		req.ID = store.NewCostID()
 	}
 	p := v.Table.Partition(ring.Hash(req.Key))
 	err = n.charger.chargeHolder(ctx, share.Charge{Partition: p, Request: req})

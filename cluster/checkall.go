@@ -7,7 +7,7 @@ import (
 	"slices"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/bucket/limit"
+	"github.com/noriahq/noria/bucket/store"
 	"github.com/noriahq/noria/cluster/internal/denials"
 	"github.com/noriahq/noria/cluster/internal/timing"
 	"github.com/noriahq/noria/cluster/protocol"
@@ -34,13 +34,13 @@ func (n *Node) CheckAll(ctx context.Context, reqs []bucket.Request) (_ bucket.De
 	return n.checker.checkAll(ctx, withDefaults(reqs), nil)
 }
 
-// withDefaults returns reqs with limit.ApplyDefaults, and leaves the caller's slice unchanged.
+// withDefaults returns reqs with bucket.ApplyDefaults, and leaves the caller's slice unchanged.
 func withDefaults(reqs []bucket.Request) []bucket.Request {
 	for first := range reqs {
-		if limit.IsHard(&reqs[first].Limit) {
+		if bucket.IsHard(&reqs[first].Limit) {
 			reqs = slices.Clone(reqs)
 			for i := range reqs {
-				limit.ApplyDefaults(&reqs[i])
+				bucket.ApplyDefaults(&reqs[i])
 			}
 			break
 		}
@@ -80,7 +80,7 @@ func (c *checker) checkAll(ctx context.Context, reqs []bucket.Request, budget *r
 // isNewSyncWork reports whether r will wait for a replica and may be shed. Records of calls that
 // were already served are never shed.
 func isNewSyncWork(r bucket.Request) bool {
-	return r.Durability == bucket.Sync && r.Cost > 0 && !r.Continues && !bucket.IsBookkeeping(r.Key)
+	return r.Durability == bucket.Sync && r.Cost > 0 && !r.Continues && !store.IsBookkeeping(r.Key)
 }
 
 // runBehindBacklog queues behind other sync checks, and then calls runMultiCheck. If the check is
@@ -130,7 +130,7 @@ func (c *checker) runMultiCheck(ctx context.Context, mc *multiCheck, expired *de
 }
 
 func (c *checker) countAll(reqs []bucket.Request, ds bucket.Decisions) {
-	if len(reqs) > 0 && bucket.IsBookkeeping(reqs[0].Key) {
+	if len(reqs) > 0 && store.IsBookkeeping(reqs[0].Key) {
 		return
 	}
 	all := true

@@ -12,13 +12,14 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/store"
 	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
 )
 
 // An undecided check is rejected because no holder confirmed it in time, not because of its limit.
-// Its charges are rolled back, which is possible for bucket.HoldFor.
+// Its charges are rolled back, which is possible for store.HoldFor.
 
 // A retryLoad simulates CheckAll clients that cancel at random, hedge across nodes, and retry with
 // the same IDs.
@@ -119,7 +120,7 @@ func runRetryLoad(t *testing.T, seed uint64, change func(c *clustertest.Cluster,
 		}
 		change(c, rng)
 		clients.Wait()
-		time.Sleep(2 * bucket.HoldFor) // long enough for the reviews of confirmed refunds
+		time.Sleep(2 * store.HoldFor) // long enough for the reviews of confirmed refunds
 		for _, key := range r.keys {
 			d, err := c.Node("a").Check(context.Background(), bucket.Request{Key: key, Limit: r.quota, OnLost: bucket.Deny})
 			if err != nil || d.Degraded {

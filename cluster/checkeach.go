@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/bucket/limit"
 	"github.com/noriahq/noria/cluster/internal/peers"
 	"github.com/noriahq/noria/ring"
 )
@@ -83,7 +82,7 @@ func (b *checkBatch) decide(ctx context.Context, checks []*SingleCheck) (later [
 			c.Err = ErrNotReady
 			continue
 		}
-		limit.ApplyDefaults(&c.Request)
+		bucket.ApplyDefaults(&c.Request)
 		h := ring.Hash(c.Request.Key)
 		if slices.Contains(b.keys, h) {
 			b.later = append(b.later, c)

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/store"
 	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
@@ -33,9 +34,9 @@ func TestMemoryMatchesCostModel(t *testing.T) {
 	runtime.KeepAlive(n)
 }
 
-func filledStore(t *testing.T, keys int) *bucket.Store {
+func filledStore(t *testing.T, keys int) *store.Store {
 	t.Helper()
-	s, err := bucket.NewStore(bucket.StoreConfig{Partitions: cost.Ring})
+	s, err := store.NewStore(store.StoreConfig{Partitions: cost.Ring})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -9,10 +9,11 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/store"
 	"github.com/noriahq/noria/bucket/testtier"
 )
 
-// A take is a charge at the holder. It can be rolled back for bucket.HoldFor.
+// A take is a charge at the holder. It can be rolled back for store.HoldFor.
 
 func withBanClusterState(t *testing.T, hasState bool, test func(*testing.T, *banCluster)) {
 	t.Helper()
@@ -67,7 +68,7 @@ func TestPausedHolderChargesOnlyAdmitted(t *testing.T) {
 					}
 					take(ctx, at, 4)
 					take(t.Context(), "a", 1)
-					for _, after := range []time.Duration{3 * time.Second, bucket.HoldFor} {
+					for _, after := range []time.Duration{3 * time.Second, store.HoldFor} {
 						time.Sleep(time.Until(until) + after)
 						if d, err := f.Node("a").Peek(t.Context(), r.Key, r.Limit); err != nil || d.Remaining != want {
 							t.Errorf("%v at %s, sent %v before the pause with timeout %v: remaining %d, %v, %v after it; want %d",

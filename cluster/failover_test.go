@@ -9,13 +9,14 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/store"
 	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
 )
 
 // Status.Wanted counts partitions assigned to a node but not yet held. Fence is how long a node
-// serves without a quorum, and bucket.HoldFor how long a charge can be rolled back.
+// serves without a quorum, and store.HoldFor how long a charge can be rolled back.
 
 // checkSteadily checks a new key at each interval, round-robin, until stop is called.
 func checkSteadily(t *testing.T, every time.Duration, nodes ...*cluster.Node) (stop func() (longest time.Duration, degraded int)) {
@@ -138,7 +139,7 @@ func TestCrashAmongIdleHolders(t *testing.T) {
 }
 
 // A holder crashes after it has replicated a sync charge, and before its response arrives. The
-// check is charged once if the failover ends within bucket.HoldFor. With a request ID, the failover
+// check is charged once if the failover ends within store.HoldFor. With a request ID, the failover
 // may take longer.
 func TestSlowFailoverChargesOnce(t *testing.T) {
 	testtier.Slow(t)
@@ -164,7 +165,7 @@ func TestSlowFailoverChargesOnce(t *testing.T) {
 				if d, err := c.Node("b").Check(t.Context(), r); err != nil || !d.Allowed || d.Node == "a" {
 					t.Fatalf("%+v, %v; want it allowed by the next holder", d, err)
 				}
-				time.Sleep(2 * bucket.HoldFor)
+				time.Sleep(2 * store.HoldFor)
 				if d, err := c.Node("b").Peek(t.Context(), r.Key, r.Limit); err != nil || d.Remaining != 4 {
 					t.Errorf("%+v, %v; want 4 tokens left", d, err)
 				}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/store"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
 )
@@ -139,7 +140,7 @@ func TestHardLimitsAwaitSilentCopies(t *testing.T) {
 					time.Sleep(10 * time.Second)
 					expectOutcomes(t, n, "after their return", limits, unlessReopened("denied", whileSilent))
 				case "stay silent":
-					time.Sleep(bucket.RecoveryWait)
+					time.Sleep(store.RecoveryWait)
 					expectOutcomes(t, n, "after the wait", limits[:6], func(lostLimit) string { return "allowed" })
 					c.Thaw(pair[0])
 					c.Thaw(pair[1])
@@ -166,7 +167,7 @@ func TestHardLimitsAwaitCopiesOnDisks(t *testing.T) {
 					t.Errorf("a healthy cluster explains %q", reason)
 				}
 				f.kill(pair...)
-				time.Sleep(bucket.RecoveryWait + 10*time.Second)
+				time.Sleep(store.RecoveryWait + 10*time.Second)
 				expectOutcomes(t, n, "while on disks", limits, whileOnDisks)
 				expectUndecidedPeeks(t, n, limits)
 				reopened := limits[7] // its bucket has only the spend since the loss

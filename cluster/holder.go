@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/store"
 	"github.com/noriahq/noria/cluster/internal/commit"
 	"github.com/noriahq/noria/cluster/internal/crash"
 	"github.com/noriahq/noria/cluster/internal/denials"
@@ -24,7 +25,7 @@ type holder struct {
 	guard     *crash.Guard
 	peers     *peers.Directory
 	driver    *driver.Driver
-	store     *bucket.Store
+	store     *store.Store
 	journal   *persist.Journal
 	forwarder *forwarder
 	committer *commit.Committer
@@ -46,14 +47,14 @@ var errUncertain = errors.New("other checks hold the missing tokens")
 
 // needsRetry reports whether the error of a local take calls for the full retry path.
 func needsRetry(err error) bool {
-	return errors.Is(err, bucket.ErrMoved) || errors.Is(err, errUncertain)
+	return errors.Is(err, store.ErrMoved) || errors.Is(err, errUncertain)
 }
 
 const batchSize = 8
 
 type localBatch struct {
 	reqs  [batchSize]bucket.Request
-	items [batchSize]bucket.Item
+	items [batchSize]store.Item
 }
 
 // newBatch returns a pooled buffer, which the caller clears and puts back.
@@ -89,7 +90,7 @@ func (h *holder) takeAllLocal(reqs []bucket.Request) (bucket.Decisions, error) {
 	items := b.items[:len(reqs)]
 	for i := range reqs {
 		b.reqs[i] = reqs[i]
-		items[i] = bucket.Item{Partition: int(parts[i]), Request: &b.reqs[i]}
+		items[i] = store.Item{Partition: int(parts[i]), Request: &b.reqs[i]}
 	}
 	_, err := h.store.TakeAll(now, items, false)
 	if err == nil && h.grants.TicketForAll(now, items, 0) != 0 {
@@ -114,7 +115,7 @@ func (h *holder) takeAllLocal(reqs []bucket.Request) (bucket.Decisions, error) {
 
 // refundLocal refunds taken and the store's recorded charges for checks. It returns false if a
 // partition has moved.
-func (h *holder) refundLocal(now bucket.Instant, id holds.ID, checks []protocol.Check, taken []bucket.Hold) bool {
+func (h *holder) refundLocal(now bucket.Instant, id holds.ID, checks []protocol.Check, taken []store.Hold) bool {
 	h.store.Refund(now, taken)
 	all, by := true, id.Attempt()
 	for i := range checks {

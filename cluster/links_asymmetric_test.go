@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/store"
 	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/clustertest"
 )
@@ -97,7 +98,7 @@ func (f *banCluster) expectHistory(r bucket.Request, admitted, undecided int64) 
 		}
 		return
 	}
-	levels, err := f.Node("c").Levels(f.t.Context(), []bucket.Match{{Key: r.Key, Limit: r.Limit}})
+	levels, err := f.Node("c").Levels(f.t.Context(), []store.Match{{Key: r.Key, Limit: r.Limit}})
 	if p := levels[r.Key].Penalty; err != nil || admitted > r.Limit.Burst || admitted+undecided < r.Limit.Burst || p.Strikes != 1 ||
 		p.BannedFor.Round(time.Minute) != time.Hour {
 		f.t.Errorf("%s under %v: admitted %d, %+v, %v; want one strike and a ban of 1h", r.Key, r.Limit, admitted, p, err)

@@ -10,9 +10,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/noriahq/noria/cluster/clock"
-
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/store"
+	"github.com/noriahq/noria/cluster/clock"
 	"github.com/noriahq/noria/cluster/internal/crash"
 	"github.com/noriahq/noria/cluster/internal/peers"
 	"github.com/noriahq/noria/cluster/internal/scan"
@@ -31,17 +31,17 @@ const (
 // A Lookup is a read-only query of a node's buckets and recent requests.
 type Lookup struct {
 	// Patterns starts a key scan, which returns up to Most keys each, as far as they fit in a message.
-	Patterns []bucket.Pattern `json:"patterns,omitempty"`
-	Most     int              `json:"most,omitempty"`
+	Patterns []store.Pattern `json:"patterns,omitempty"`
+	Most     int             `json:"most,omitempty"`
 
 	// List requests all keys of one pattern, paginated. Do not combine it with Patterns.
 	List *Listing `json:"list,omitempty"`
 
 	// RefusedTo and RefusedAt request recent rejections, by caller and by key.
-	RefusedTo []telemetry.Who  `json:"refused_to,omitempty"`
-	RefusedAt []bucket.Pattern `json:"refused_at,omitempty"`
+	RefusedTo []telemetry.Who `json:"refused_to,omitempty"`
+	RefusedAt []store.Pattern `json:"refused_at,omitempty"`
 
-	Levels  []bucket.Match  `json:"levels,omitempty"`  // requests each key's level under its limit
+	Levels  []store.Match   `json:"levels,omitempty"`  // requests each key's level under its limit
 	Callers []telemetry.Who `json:"callers,omitempty"` // requests each caller's last request
 	Tallies bool            `json:"tallies,omitempty"` // requests the last minute's counts
 }
@@ -59,10 +59,10 @@ type Findings struct {
 	Err  error       `json:"-"` // why the lookup failed, or nil
 
 	// Matches has one element per pattern. Searched is a bitmap of scanned partitions, like Report.Holds.
-	Matches    []bucket.Matches `json:"matches,omitempty"`
-	Searched   []byte           `json:"searched,omitempty"`
-	Partitions int              `json:"partitions,omitempty"` // of the whole ring
-	Unknown    int              `json:"unknown,omitempty"`    // partitions here whose spend is lost
+	Matches    []store.Matches `json:"matches,omitempty"`
+	Searched   []byte          `json:"searched,omitempty"`
+	Partitions int             `json:"partitions,omitempty"` // of the whole ring
+	Unknown    int             `json:"unknown,omitempty"`    // partitions here whose spend is lost
 
 	// Listed has the keys for Lookup.List, unless TooMany is true: more than MaxListed match.
 	Listed  []ListedKey `json:"-"`
@@ -70,7 +70,7 @@ type Findings struct {
 	HasMore bool        `json:"has_more,omitempty"` // see Listing.Batch
 
 	Refusals []telemetry.Refusal        `json:"refusals,omitempty"` // the newest first
-	Levels   map[string]bucket.Level    `json:"levels,omitempty"`   // by key, of the keys that the node holds
+	Levels   map[string]store.Level     `json:"levels,omitempty"`   // by key, of the keys that the node holds
 	Callers  []telemetry.Caller         `json:"callers,omitempty"`
 	Tallies  map[string]telemetry.Tally `json:"tallies,omitempty"`
 }
@@ -128,7 +128,7 @@ const MaxLevels = 256
 
 // Levels reads each key's level under its limit, omitting keys whose holder is unresponsive or has
 // just changed. It waits and fails as Look does.
-func (n *Node) Levels(ctx context.Context, keys []bucket.Match) (map[string]bucket.Level, error) {
+func (n *Node) Levels(ctx context.Context, keys []store.Match) (map[string]store.Level, error) {
 	v := n.peers.View()
 	if v == nil {
 		return nil, ErrNotReady
@@ -145,7 +145,7 @@ func (n *Node) Levels(ctx context.Context, keys []bucket.Match) (map[string]buck
 		}
 	}
 	all, err := n.Look(ctx, func(m ring.Member) *Lookup { return asks[m] })
-	levels := make(map[string]bucket.Level, len(keys))
+	levels := make(map[string]store.Level, len(keys))
 	for i := range all {
 		maps.Copy(levels, all[i].Levels)
 	}

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/store"
 	"github.com/noriahq/noria/cluster/internal/scan"
 	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
@@ -18,8 +19,8 @@ const listWait = 15 * time.Second
 
 // A Listing requests all keys that match a pattern, with their levels.
 type Listing struct {
-	Pattern  bucket.Pattern `json:"pattern"`
-	Previous bool           `json:"previous,omitempty"` // the figures of the last period: see bucket.Store.ScanPrevious
+	Pattern  store.Pattern `json:"pattern"`
+	Previous bool          `json:"previous,omitempty"` // the figures of the last period: see store.Store.ScanPrevious
 
 	// Batch makes a member stop after about that many keys, and set Findings.HasMore. 0 means all
 	// keys. Skip has the bits of the partitions that earlier batches have searched.
@@ -32,13 +33,13 @@ type ListedKey struct {
 	Key       string       `json:"key"`
 	Partition int          `json:"partition"`
 	Limit     bucket.Limit `json:"limit"` // under which the key was last used
-	Level     bucket.Level `json:"level"` // under that limit
+	Level     store.Level  `json:"level"` // under that limit
 	Ends      time.Time    `json:"ends"`  // Level.Full as a time, or the end of the period for Listing.Previous
 }
 
 // scan sets f.Listed, f.TooMany, f.HasMore and f.Searched. It locks one shard at a time.
-func (l *Listing) scan(ctx context.Context, now bucket.Instant, store *bucket.Store, table *ring.Table, f *Findings) {
-	batch := bucket.Scan{Store: store, Pattern: l.Pattern, Skip: l.Skip, Most: MaxListed + 1}
+func (l *Listing) scan(ctx context.Context, now bucket.Instant, buckets *store.Store, table *ring.Table, f *Findings) {
+	batch := store.Scan{Store: buckets, Pattern: l.Pattern, Skip: l.Skip, Most: MaxListed + 1}
 	if l.Batch > 0 {
 		batch.Most = min(l.Batch, batch.Most)
 	}

@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/store"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/ring"
@@ -17,7 +18,7 @@ import (
 func listTeams(t *testing.T, n *cluster.Node) []cluster.Findings {
 	t.Helper()
 	all, err := n.Look(t.Context(), func(ring.Member) *cluster.Lookup {
-		return &cluster.Lookup{List: &cluster.Listing{Pattern: bucket.Pattern{Prefix: "4:team"}}}
+		return &cluster.Lookup{List: &cluster.Listing{Pattern: store.Pattern{Prefix: "4:team"}}}
 	})
 	if err != nil {
 		t.Fatal(err)

@@ -10,6 +10,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/store"
 	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/ring"
@@ -136,7 +137,7 @@ func (f *billedCluster) verifyBill() {
 func (f *billedCluster) listPrevious() map[string]billLine {
 	f.t.Helper()
 	findings, err := f.Node("c").Look(f.t.Context(), func(ring.Member) *cluster.Lookup {
-		return &cluster.Lookup{List: &cluster.Listing{Pattern: bucket.Pattern{Prefix: "4$team"}, Previous: true}}
+		return &cluster.Lookup{List: &cluster.Listing{Pattern: store.Pattern{Prefix: "4$team"}, Previous: true}}
 	})
 	if err != nil {
 		f.t.Fatal(err)

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/store"
 	"github.com/noriahq/noria/cluster/internal/scan"
 	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
@@ -39,12 +40,12 @@ func (n *Node) serveLookup(q lookupRequest) lookupResponse {
 	return lookupResponse{Findings: f}
 }
 
-func (n *Node) levelsOf(keys []bucket.Match) map[string]bucket.Level {
+func (n *Node) levelsOf(keys []store.Match) map[string]store.Level {
 	v, now := n.peers.View(), n.self.now()
 	if v == nil || !n.driver.IsDeciding(now) {
 		return nil
 	}
-	levels := make(map[string]bucket.Level, len(keys))
+	levels := make(map[string]store.Level, len(keys))
 	for _, k := range keys {
 		if level, err := n.store.Level(now, int(v.Table.Partition(ring.Hash(k.Key))), k.Key, k.Limit); err == nil {
 			levels[k.Key] = level

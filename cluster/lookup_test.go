@@ -7,7 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/store"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/protocol"
@@ -20,7 +20,7 @@ import (
 func lookupEverywhere(t *testing.T, n *cluster.Node) []cluster.Findings {
 	t.Helper()
 	all, err := n.Look(t.Context(), func(ring.Member) *cluster.Lookup {
-		return &cluster.Lookup{Patterns: []bucket.Pattern{{Prefix: "1:l"}}, Most: 1000}
+		return &cluster.Lookup{Patterns: []store.Pattern{{Prefix: "1:l"}}, Most: 1000}
 	})
 	if err != nil {
 		t.Fatal(err)

@@ -9,7 +9,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
-	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/store"
 	"github.com/noriahq/noria/cluster/clock"
 	"github.com/noriahq/noria/cluster/gossip"
 	"github.com/noriahq/noria/cluster/internal/advice"
@@ -54,7 +54,7 @@ type Node struct {
 	//     persist: the save, then the journal's syncing, then its writing.
 	//  2. Either the core's lock, which is private to internal/driver, or one of internal/holds. No
 	//     code waits for a peer or the disk under these. The lock of internal/commit follows the core's.
-	//  3. The locks of a bucket.Store, in the order that it documents.
+	//  3. The locks of a store.Store, in the order that it documents.
 	//  4. The locks of one leaf: the journal's buffer, the cached denials, a retry queue, or
 	//     ledgersync's store and then its Map.
 
@@ -63,8 +63,8 @@ type Node struct {
 	peers     *peers.Directory
 	detector  *members.Detector
 	driver    *driver.Driver
-	store     *bucket.Store // buckets that this node holds
-	replicas  *bucket.Store // replicas of other holders' buckets
+	store     *store.Store // buckets that this node holds
+	replicas  *store.Store // replicas of other holders' buckets
 	capacity  capacityStats
 	journal   *persist.Journal
 	voterFile *persist.VoterFile

@@ -5,7 +5,7 @@ import (
 	"errors"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/bucket/limit"
+	"github.com/noriahq/noria/bucket/store"
 	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
 )
@@ -42,7 +42,7 @@ func (c *checker) creditOrDrain(ctx context.Context, op protocol.Op, r *bucket.R
 	if err := r.CheckGive(); err != nil {
 		return d, err
 	}
-	limit.ApplyDefaults(r)
+	bucket.ApplyDefaults(r)
 	p := v.Table.Partition(ring.Hash(r.Key))
 	for budget := c.forwarder.newRetryBudget(ctx, c.self.now()); ; {
 		a := c.peers.NewAsk(op)
@@ -63,7 +63,7 @@ func (c *checker) creditOrDrain(ctx context.Context, op protocol.Op, r *bucket.R
 			return d, err // after ctx's error the transport still uses the request
 		}
 		c.peers.ReleaseAsk(a)
-		if d, err = c.creditOrDrainLocal(ctx, op, p, r, &budget); !errors.Is(err, bucket.ErrMoved) {
+		if d, err = c.creditOrDrainLocal(ctx, op, p, r, &budget); !errors.Is(err, store.ErrMoved) {
 			return d, err
 		}
 		if !c.forwarder.awaitHolder(ctx, &budget) {
@@ -72,13 +72,13 @@ func (c *checker) creditOrDrain(ctx context.Context, op protocol.Op, r *bucket.R
 	}
 }
 
-// creditOrDrainLocal returns bucket.ErrMoved if this node may not decide.
+// creditOrDrainLocal returns store.ErrMoved if this node may not decide.
 func (c *checker) creditOrDrainLocal(
 	ctx context.Context, op protocol.Op, p ring.Partition, r *bucket.Request, budget *retryBudget,
 ) (d bucket.Decision, err error) {
 	now := c.self.now()
 	if !c.driver.Decides(now) {
-		return d, bucket.ErrMoved
+		return d, store.ErrMoved
 	}
 	d, dropped, err := c.holder.creditOrDrain(now, op, p, r)
 	if err != nil {

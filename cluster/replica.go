@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/store"
 	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/cluster/internal/commit"
 	"github.com/noriahq/noria/cluster/internal/timing"
@@ -33,7 +34,7 @@ func (c *replica) change(soon bucket.Instant) commit.Change {
 		Deadline: c.end, IsUrgent: c.op != protocol.OpTake && c.op != protocol.OpDrain,
 	}
 	if c.op == protocol.OpGive {
-		change.ID = bucket.GiveID(c.req.ID)
+		change.ID = store.GiveID(c.req.ID)
 	}
 	if waits := c.op == protocol.OpSettle || c.op == protocol.OpBlock || c.op == protocol.OpReset ||
 		c.op == protocol.OpTake && c.req.OnLost != bucket.Allow; !waits {

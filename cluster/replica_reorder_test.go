@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/store"
 	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
@@ -19,7 +20,7 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// Answer serves incoming peer requests (Asks). bucket.HoldFor is how long a charge can be rolled
+// Answer serves incoming peer requests (Asks). store.HoldFor is how long a charge can be rolled
 // back.
 
 const slowKey = "slowly-replicated"
@@ -103,7 +104,7 @@ func settleWithSlowHeir(t *testing.T, delay func() time.Duration) {
 	isSlow.Store(false)
 	isOver.Store(true)
 	callers.Wait()
-	time.Sleep(bucket.HoldFor) // for the refunds
+	time.Sleep(store.HoldFor) // for the refunds
 	d, err := c.Node("a").Check(t.Context(), r)
 	if charged := r.Limit.Burst - d.Remaining; err != nil || charged != spent.Load() {
 		t.Errorf("%d tokens are charged (%v) with %d open reservations, expected %d", charged, err,

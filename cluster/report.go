@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/store"
 	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/cluster/internal/crash"
 	"github.com/noriahq/noria/cluster/internal/driver"
@@ -121,7 +122,7 @@ func (n *Node) reportKey(key string, seen uint64) *KeyReport {
 }
 
 // reportBucket returns nil for a full bucket.
-func reportBucket(store *bucket.Store, now bucket.Instant, p ring.Partition, key string) *BucketReport {
+func reportBucket(store *store.Store, now bucket.Instant, p ring.Partition, key string) *BucketReport {
 	st, ok := store.State(now, int(p), key)
 	if !ok {
 		return nil

@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/store"
 	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
 )
@@ -58,7 +59,7 @@ func (r *resetCall) deliver(ctx context.Context) error {
 			return err
 		}
 		h.peers.ReleaseAsk(a)
-		if err := r.applyLocal(ctx, budget.deadline); !errors.Is(err, bucket.ErrMoved) {
+		if err := r.applyLocal(ctx, budget.deadline); !errors.Is(err, store.ErrMoved) {
 			return err
 		}
 		if !h.forwarder.awaitHolder(ctx, &budget) {
@@ -67,11 +68,11 @@ func (r *resetCall) deliver(ctx context.Context) error {
 	}
 }
 
-// applyLocal returns bucket.ErrMoved, and changes nothing, if this node may not decide.
+// applyLocal returns store.ErrMoved, and changes nothing, if this node may not decide.
 func (r *resetCall) applyLocal(ctx context.Context, end bucket.Instant) error {
 	h := r.holder
 	if !h.driver.Decides(h.self.now()) {
-		return bucket.ErrMoved
+		return store.ErrMoved
 	}
 	dropped, err := h.resetLocal(r.Partition, r.Request.Key)
 	if err != nil {

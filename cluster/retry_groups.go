@@ -2,6 +2,7 @@ package cluster
 
 import (
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/store"
 	"github.com/noriahq/noria/cluster/internal/peers"
 	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
@@ -29,7 +30,7 @@ type group struct {
 	isFinished bool                                     // the peer request, ask, is done
 	onEnd      func(s protocol.AnswerStatus, err error) // from Config.Trace; may be nil
 
-	holds []bucket.Hold // only in the local group
+	holds []store.Hold // only in the local group
 }
 
 // anyPartition marks a group that may have requests of several partitions.

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/store"
 	"github.com/noriahq/noria/cluster/internal/holds"
 	"github.com/noriahq/noria/cluster/internal/timing"
 	"github.com/noriahq/noria/cluster/lease"
@@ -36,7 +37,7 @@ func (mc *multiCheck) takeLocalGroup(ctx context.Context, g *group) error {
 		items, mc.budget.tickets[mc.checker.self.name])
 	if err != nil {
 		mc.closeHold(g)
-		if errors.Is(err, bucket.ErrMoved) {
+		if errors.Is(err, store.ErrMoved) {
 			return nil
 		}
 		return err
@@ -77,15 +78,15 @@ func (mc *multiCheck) hasUndecided(local *group) bool {
 }
 
 // localItems returns g's requests as store items, which point to the caller's requests.
-func (mc *multiCheck) localItems(g *group) []bucket.Item {
-	items := make([]bucket.Item, len(g.reqs))
+func (mc *multiCheck) localItems(g *group) []store.Item {
+	items := make([]store.Item, len(g.reqs))
 	for k, i := range g.reqs {
-		items[k] = bucket.Item{Partition: int(mc.partition(i)), Request: &mc.reqs[i]}
+		items[k] = store.Item{Partition: int(mc.partition(i)), Request: &mc.reqs[i]}
 	}
 	return items
 }
 
-func (mc *multiCheck) copyLocalDecisions(g *group, items []bucket.Item) {
+func (mc *multiCheck) copyLocalDecisions(g *group, items []store.Item) {
 	for k, i := range g.reqs {
 		mc.decisions[i] = items[k].Decision
 		mc.decisions[i].Node = string(mc.checker.self.name)

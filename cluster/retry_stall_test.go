@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/store"
 	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
@@ -17,7 +18,7 @@ import (
 )
 
 // A take is a forwarded charge. If its request (Ask) has a Hold ID, it can be rolled back for
-// bucket.HoldFor. Wait and Most are timeouts. An undecided check is rejected because no holder
+// store.HoldFor. Wait and Most are timeouts. An undecided check is rejected because no holder
 // confirmed it in time, not because of its limit.
 
 // A lossyTransport loses the response to the first take that can be refunded.
@@ -59,8 +60,8 @@ func TestStalledCheckIsChargedOnce(t *testing.T) {
 		isAllowed bool
 	}{
 		"short stall":           {3 * time.Second, "", true},
-		"long stall":            {bucket.HoldFor + time.Second, "", false},
-		"long stall with an ID": {bucket.HoldFor + time.Second, "call", true},
+		"long stall":            {store.HoldFor + time.Second, "", false},
+		"long stall with an ID": {store.HoldFor + time.Second, "call", true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -93,7 +94,7 @@ func TestStalledCheckIsChargedOnce(t *testing.T) {
 				if err != nil || d.Allowed != tc.isAllowed || d.Undecided == tc.isAllowed {
 					t.Errorf("Check = %+v, %v; want allowed %t, and otherwise undecided", d, err, tc.isAllowed)
 				}
-				time.Sleep(bucket.HoldFor)
+				time.Sleep(store.HoldFor)
 				level, err := c.Node("b").Peek(t.Context(), r.Key, r.Limit)
 				if spent := r.Limit.Burst - level.Remaining; err != nil || spent != r.Cost {
 					t.Errorf("%d tokens are spent, error %v; want %d", spent, err, r.Cost)

@@ -5,7 +5,7 @@ import (
 	"sync"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/bucket/limit"
+	"github.com/noriahq/noria/bucket/store"
 	"github.com/noriahq/noria/cluster/internal/backlog"
 	"github.com/noriahq/noria/cluster/internal/crash"
 	"github.com/noriahq/noria/cluster/internal/denials"
@@ -24,7 +24,7 @@ type checker struct {
 	guard     *crash.Guard
 	peers     *peers.Directory
 	driver    *driver.Driver
-	store     *bucket.Store
+	store     *store.Store
 	journal   *persist.Journal
 	forwarder *forwarder
 
@@ -66,7 +66,7 @@ func (n *Node) Check(ctx context.Context, req bucket.Request) (d bucket.Decision
 	if v == nil {
 		return d, ErrNotReady
 	}
-	limit.ApplyDefaults(&req)
+	bucket.ApplyDefaults(&req)
 	h := ring.Hash(req.Key)
 	p := v.Table.Partition(h)
 	if n.driver.Holds(p) && !needsHold(&req) { // the fast path; a separate function would cost 4 ns
@@ -92,7 +92,7 @@ func (c *checker) takeLocal(p ring.Partition, r *bucket.Request, d *bucket.Decis
 	}
 	now := c.self.now()
 	if !c.driver.DecidesOn(now, &r.Limit) {
-		return bucket.ErrMoved
+		return store.ErrMoved
 	}
 	if err := c.store.TakeInto(now, int(p), r, d); err != nil {
 		return err

@@ -7,9 +7,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/noriahq/noria/cluster/clock"
-
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/store"
+	"github.com/noriahq/noria/cluster/clock"
 	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/cluster/internal/advice"
 	"github.com/noriahq/noria/cluster/internal/driver"
@@ -68,7 +68,7 @@ func (n *Node) ExplainUnknown() string {
 type unknownSpend struct {
 	self        *localNode
 	driver      *driver.Driver
-	store       *bucket.Store
+	store       *store.Store
 	stateStatus func() *StateStatus
 	reports     func(context.Context, func(ring.Member) Question) ([]Report, error)
 

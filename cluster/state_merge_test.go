@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/store"
 	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 )
@@ -149,7 +150,7 @@ func (f *budgetCluster) divergeByCrashes(majority []string, rest ...string) {
 		f.t.Errorf("the majority counts %d voters, misses %v and warns %q", s.Holders, s.Missing, s.Warnings)
 	}
 	if len(rest) > 1 { // sync checks wait for a key whose two copies are silent
-		time.Sleep(bucket.RecoveryWait)
+		time.Sleep(store.RecoveryWait)
 	}
 	f.spendAll(majority[0])
 	f.Add(rest...)

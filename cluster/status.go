@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/store"
 	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/cluster/gossip"
 	"github.com/noriahq/noria/cluster/internal/advice"
@@ -222,9 +223,9 @@ func (n *Node) Status() Status {
 type Stats struct {
 	Partitions core.Standing // held, wanted or replicated here
 	Ring       int           // all partitions with a target
-	Buckets    bucket.Stats  // held here
-	Replicas   bucket.Stats  // of other holders' buckets
-	Lent       bucket.Loans  // tokens leased to others
+	Buckets    store.Stats   // held here
+	Replicas   store.Stats   // of other holders' buckets
+	Lent       store.Loans   // tokens leased to others
 	Borrowed   Borrowed
 	Unrefunded uint64 // rollbacks not confirmed in time; the tokens may stay charged
 	Shed       uint64 // sync checks rejected under overload

@@ -4,6 +4,7 @@ import (
 	"sync/atomic"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/store"
 	"github.com/noriahq/noria/cluster/internal/advice"
 )
 
@@ -31,7 +32,7 @@ func (q *quotaCount) takeUnlogged() uint64 {
 }
 
 // report logs new events, at most once per undecidedLogInterval.
-func (f *capacityStats) report(now bucket.Instant, node *localNode, store *bucket.Store) {
+func (f *capacityStats) report(now bucket.Instant, node *localNode, store *store.Store) {
 	if now < f.nextLog {
 		return
 	}

@@ -7,6 +7,7 @@ import (
 	"math"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/store"
 	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/cluster/gossip"
 	"github.com/noriahq/noria/cluster/internal/advice"
@@ -52,8 +53,8 @@ func (n *Node) openPeers(params ring.Params) (err error) {
 
 func (n *Node) openCore(partitions int) error {
 	c := n.self.config
-	newStore := func(maxKeys, limitKeys int) (*bucket.Store, error) {
-		store, err := bucket.NewStore(bucket.StoreConfig{
+	newStore := func(maxKeys, limitKeys int) (*store.Store, error) {
+		store, err := store.NewStore(store.StoreConfig{
 			Partitions: partitions, MaxKeys: maxKeys, LimitKeys: limitKeys, MaxReservations: c.MaxReservations, Epoch: n.self.base,
 			OnQuotaDropped: n.capacity.dropped.add, OnQuotaRefused: n.capacity.rejected.add, KeepQuotas: c.KeepQuotas,
 		})
@@ -77,7 +78,7 @@ func (n *Node) openCore(partitions int) error {
 		AwaitCharges: true, Encodes: true, DefersExport: true, Pause: c.PeerWait, Epoch: n.self.base,
 	}
 	n.voterFile, config.Voters = persist.OpenVoterFile(c.State, n.self.log)
-	config.NewSaved = func() *bucket.Store {
+	config.NewSaved = func() *store.Store {
 		saved, _ := newStore(3*min(maxKeys, math.MaxInt/3), 0) // buckets plus replicas; the config was validated above
 		return saved
 	}

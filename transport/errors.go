@@ -10,6 +10,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/store"
 	"github.com/noriahq/noria/cluster/protocol"
 )
 
@@ -83,7 +84,7 @@ func failureTable() []failureRow {
 		{bucket.ErrID, badInput("bad-id", "Invalid request ID")},
 		{bucket.ErrReserve, badInput("bad-reservation", "Invalid reservation")},
 		{bucket.ErrConflict, badInput("conflict", "Conflicting checks")},
-		{bucket.ErrMoved, unavailable("moved", "Bucket is moving to another node")},
+		{store.ErrMoved, unavailable("moved", "Bucket is moving to another node")},
 		{bucket.ErrBansFull, unavailable("bans-full", "Limit is at its ban capacity")},
 		{bucket.ErrFull, unavailable("full", "Node is at its bucket or reservation capacity")},
 

@@ -12,7 +12,6 @@ import (
 	"unicode"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/bucket/limit"
 	"github.com/noriahq/noria/bucket/money"
 	"github.com/noriahq/noria/bucket/policy/strict"
 )
@@ -261,7 +260,7 @@ func hardDefaultField[T ~uint8](l *Limit, name, usage string, to *T, known ...T)
 	f := enumField(name, usage, to, known...)
 	*to, f.defaultText = 0, ""
 	f.canon = func() string {
-		isHard := func(amount bucket.Limit) bool { return limit.IsHard(&amount) }
+		isHard := func(amount bucket.Limit) bool { return bucket.IsHard(&amount) }
 		if *to == 0 && (isHard(l.single) || slices.ContainsFunc(slices.Collect(maps.Values(l.tiers)), isHard)) {
 			return "hard"
 		}

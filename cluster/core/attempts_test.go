@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/store"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -28,7 +29,7 @@ func TestUnconfirmedAttemptsEndWithTheirHolder(t *testing.T) {
 			s.takeAt(a, p, request("retried", "1", quota, 2, 0))
 			s.takeAt(a, p, request("slot", "1", slot, 1, time.Hour))
 			s.takeAt(a, p, bucket.Request{Key: "async", ID: "1", Limit: quota, Cost: 4})
-			holds, err := a.Store.TakeAll(s.now, []bucket.Item{{Partition: p, Request: &reserving}}, true)
+			holds, err := a.Store.TakeAll(s.now, []store.Item{{Partition: p, Request: &reserving}}, true)
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/store"
 	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/ring"
 )
@@ -52,8 +53,8 @@ func newLoadedCluster(t *testing.T, seed uint64, ids ...ring.Member) *loadedClus
 
 func (tc *loadedCluster) start(id ring.Member, founder bool) *Core {
 	tc.t.Helper()
-	newStore := func() *bucket.Store {
-		s, err := bucket.NewStore(bucket.StoreConfig{Partitions: loadedPartitions})
+	newStore := func() *store.Store {
+		s, err := store.NewStore(store.StoreConfig{Partitions: loadedPartitions})
 		if err != nil {
 			tc.t.Fatal(err)
 		}
@@ -82,9 +83,9 @@ func (tc *loadedCluster) holderOf(p int) *Core {
 // step runs do, which may step each core once, and checks the bucket limits.
 func (tc *loadedCluster) step(do func()) {
 	tc.t.Helper()
-	before := map[*bucket.Store]int{}
+	before := map[*store.Store]int{}
 	for _, c := range tc.cores {
-		for _, s := range []*bucket.Store{c.Store, c.Replicas, c.Saved} {
+		for _, s := range []*store.Store{c.Store, c.Replicas, c.Saved} {
 			if s != nil {
 				before[s] = s.Stats().Keys
 			}
@@ -125,8 +126,8 @@ func (tc *loadedCluster) run() {
 }
 
 // countKeys omits the records of branches.
-func (tc *loadedCluster) countKeys(of *bucket.Store, p int) int {
-	return len(slices.DeleteFunc(of.Export(tc.now, p), func(st bucket.State) bool { return bucket.IsBookkeeping(st.Key) }))
+func (tc *loadedCluster) countKeys(of *store.Store, p int) int {
+	return len(slices.DeleteFunc(of.Export(tc.now, p), func(st store.State) bool { return store.IsBookkeeping(st.Key) }))
 }
 
 // checkReplicated checks that exactly the holders and heirs have all keys.
@@ -259,7 +260,7 @@ func TestQueuesAreSentInSteps(t *testing.T) {
 	for keys := 100; keys <= 3000; keys += 50 {
 		m, queue := &member{}, make([]int, 100)
 		k := &packer{maxParcels: maxMessageParcels, send: func([]Parcel) { m.bulk++ }}
-		states := make([]bucket.State, keys)
+		states := make([]store.State, keys)
 		drainQueue(m, &queue, k, func(int) {
 			for some := range chunkBySize(states, maxParcelEntries, stateSize) {
 				k.add(Parcel{States: some})

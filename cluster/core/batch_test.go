@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/store"
 	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/ring"
 )
@@ -16,8 +17,8 @@ func reserveSync(tc *testCluster, c *Core, key string, number int) *SyncChange {
 	tc.t.Helper()
 	p, id := heldBy(c), fmt.Sprintf("%0*d", bucket.MaxID, number)
 	r := &bucket.Request{Key: key, Limit: bucket.Limit{Burst: 1 << 30}, Cost: 10, ID: id, Reserve: time.Minute, Durability: bucket.Sync}
-	if _, err := c.Store.TakeFor(tc.now, []bucket.Item{{Partition: p, Request: r}},
-		bucket.Attempt{Asker: 1, Number: uint64(number + 1)}); err != nil {
+	if _, err := c.Store.TakeFor(tc.now, []store.Item{{Partition: p, Request: r}},
+		store.Attempt{Asker: 1, Number: uint64(number + 1)}); err != nil {
 		tc.t.Fatal(err)
 	}
 	return &SyncChange{Partition: ring.Partition(p), Key: key, ID: id}
@@ -102,7 +103,7 @@ func TestTicksSkipBatchKeysUnlessLate(t *testing.T) {
 // Otherwise a retry after a failover would be free.
 func TestRefundFreesIDAtHeir(t *testing.T) {
 	tc := newTestCluster(t, "a", "b")
-	a, by := tc.cores["a"], bucket.Attempt{Asker: 1, Number: 1}
+	a, by := tc.cores["a"], store.Attempt{Asker: 1, Number: 1}
 	p, r := heldBy(a), &bucket.Request{Key: "k", Limit: bucket.Limit{Burst: 10}, Cost: 1, ID: "r", Durability: bucket.Sync}
 	replicate := func(err error, lowers bool, expected int) {
 		tc.deliver("a", NewBatch(a, tc.now, []*SyncChange{{Partition: ring.Partition(p), Key: "k", ID: "r", Lowers: lowers}}).Out)
@@ -110,7 +111,7 @@ func TestRefundFreesIDAtHeir(t *testing.T) {
 			t.Fatalf("the heir has the IDs %+v (%v), expected %d", ids, err, expected)
 		}
 	}
-	_, err := a.Store.TakeFor(tc.now, []bucket.Item{{Partition: p, Request: r}}, by)
+	_, err := a.Store.TakeFor(tc.now, []store.Item{{Partition: p, Request: r}}, by)
 	replicate(err, false, 1)
 	replicate(a.Store.Cancel(tc.now, p, r, by), true, 0)
 }

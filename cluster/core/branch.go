@@ -17,7 +17,7 @@ import (
 //
 // A node branches a partition's history unless it has all spend so far and no other node
 // can continue from it. A branch starts an era, unless a quorum has all that was replicated to it: see
-// startOrphan. Other copies then merge atomically, so that their spend is summed: see bucket.Store.Branch.
+// startOrphan. Other copies then merge atomically, so that their spend is summed: see store.Store.Branch.
 
 // A minority records that this node may be serving without a true quorum. The others may then spend
 // independently, across a network partition or after a restart.

@@ -3,7 +3,7 @@ package core
 import (
 	"testing"
 
-	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/store"
 )
 
 // A node with a disk can crash after any journal record, and a restart knows nothing of a deferred
@@ -38,7 +38,7 @@ func TestDivergingFailoverIsJournaledWithItsBranch(t *testing.T) {
 					continue
 				}
 				checked++
-				if bucket.BranchIn(pl.States) == before {
+				if store.BranchIn(pl.States) == before {
 					t.Errorf("%s has journaled partition %d at its new term, but on the lost holder's branch", next.Self, p)
 				}
 			}

@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/store"
 )
 
 // A changeFeed takes changes from Config.Store for replication, and tracks them until confirmed or requeued.
@@ -11,15 +12,15 @@ type changeFeed struct {
 	config *Config
 	parts  []partition
 
-	changes     []bucket.Change // buffer for take; empty if it found none
-	sorting     []uint64        // buffer for sortByPartition
-	scratch     scratch         // reusable message memory
-	replicating int             // in-flight Replicate messages from Outbox, including to former members
-	prefetcher  prefetcher      // warms the CPU cache
+	changes     []store.Change // buffer for take; empty if it found none
+	sorting     []uint64       // buffer for sortByPartition
+	scratch     scratch        // reusable message memory
+	replicating int            // in-flight Replicate messages from Outbox, including to former members
+	prefetcher  prefetcher     // warms the CPU cache
 }
 
 // take returns one Tick's changes, sorted by partition.
-func (f *changeFeed) take(now bucket.Instant, limit int) []bucket.Change {
+func (f *changeFeed) take(now bucket.Instant, limit int) []store.Change {
 	f.renewScratch()
 	f.changes = f.config.Store.Changes(now, limit, f.changes[:0])
 	if len(f.changes) == 0 {
@@ -45,7 +46,7 @@ func (f *changeFeed) renewScratch() {
 
 // sortByPartition returns a stably sorted copy, which messages may retain. It sorts indexes because
 // a Change is large.
-func (f *changeFeed) sortByPartition(changes []bucket.Change) []bucket.Change {
+func (f *changeFeed) sortByPartition(changes []store.Change) []store.Change {
 	f.sorting = f.sorting[:0]
 	for i := range changes {
 		f.sorting = append(f.sorting, uint64(changes[i].Partition)<<32|uint64(i))
@@ -59,14 +60,14 @@ func (f *changeFeed) sortByPartition(changes []bucket.Change) []bucket.Change {
 }
 
 // retry requeues changes in the store.
-func (f *changeFeed) retry(changes []bucket.Change) {
+func (f *changeFeed) retry(changes []store.Change) {
 	for i := range changes {
 		f.config.Store.Retell(&changes[i])
 	}
 }
 
 // confirm marks changes as replicated, or as needing no replica.
-func (f *changeFeed) confirm(changes []bucket.Change) {
+func (f *changeFeed) confirm(changes []store.Change) {
 	for i := range changes {
 		f.config.Store.Arrived(&changes[i])
 	}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/store"
 	"github.com/noriahq/noria/cluster/core/internal/copies"
 	"github.com/noriahq/noria/ring"
 )
@@ -45,7 +46,7 @@ func (n *Core) keepColdReplica(tc *testCluster, p int) {
 	q := &n.parts[p]
 	term := (q.term.era() + 1) << copies.EraBits
 	q.replica.edit().Last, q.replica.edit().Full = versionAt(term, 2), versionAt(term, copies.First)
-	n.Replicas.SetUnknown(tc.now-bucket.Instant(time.Second), p, bucket.Loss{Term: uint64(q.term.next())})
+	n.Replicas.SetUnknown(tc.now-bucket.Instant(time.Second), p, store.Loss{Term: uint64(q.term.next())})
 	n.recordTerm(p, term)
 }
 

@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/store"
 	"github.com/noriahq/noria/cluster/internal/timing"
 	"github.com/noriahq/noria/ring"
 )
@@ -22,14 +22,14 @@ type Config struct {
 	Gateway bool
 
 	// Store has the partitions that this node holds. All start frozen.
-	Store *bucket.Store
+	Store *store.Store
 
 	// Replicas has the replicas of other nodes' partitions. All stay frozen.
-	Replicas *bucket.Store
+	Replicas *store.Store
 
 	// Saved, if not nil, receives an earlier run's state from Load. It stays frozen, and is
 	// released once fully merged.
-	Saved *bucket.Store
+	Saved *store.Store
 
 	// Journal, if not nil, receives the records that Load replays: see journal.go. It must not
 	// block, call the Core or retain the message. It requires Saved, Epoch and NewSaved.
@@ -37,7 +37,7 @@ type Config struct {
 
 	// NewSaved returns an empty store like Saved, for copies that their holder may lack. By default
 	// it has the bounds of Replicas.
-	NewSaved func() *bucket.Store
+	NewSaved func() *store.Store
 
 	// SaveVoters, if not nil, receives the voter set and this node's vote, replacing earlier
 	// records. It must not block or call the Core. Call VotersSaved once the record is durable, and
@@ -114,12 +114,12 @@ type Config struct {
 // maxFence returns the longest extension of the fence. An explicit Fence has none.
 func (c Config) maxFence() time.Duration { return cmp.Or(c.Fence, timing.MaxFence) }
 
-func (c Config) newSaved() *bucket.Store {
+func (c Config) newSaved() *store.Store {
 	if c.NewSaved != nil {
 		return c.NewSaved()
 	}
 	keys, reservations := c.Replicas.Most()
-	s, _ := bucket.NewStore(bucket.StoreConfig{Partitions: c.Partitions, MaxKeys: keys, MaxReservations: reservations, Epoch: c.Epoch})
+	s, _ := store.NewStore(store.StoreConfig{Partitions: c.Partitions, MaxKeys: keys, MaxReservations: reservations, Epoch: c.Epoch})
 	return s // Replicas has the same settings, so they are valid
 }
 

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/store"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -85,7 +86,7 @@ func TestTickResendsCopyOnlyIfNeeded(t *testing.T) {
 			tc := newTestCluster(t, "a", "b")
 			a, quota := tc.cores["a"], bucket.Limit{Burst: 10}
 			p := heldBy(a)
-			take := func(s *bucket.Store, cost int64) int64 {
+			take := func(s *store.Store, cost int64) int64 {
 				d, err := s.Take(tc.now, p, &bucket.Request{Key: "k", Limit: quota, Cost: cost})
 				if err != nil {
 					t.Fatal(err)

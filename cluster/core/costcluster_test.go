@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/store"
 	"github.com/noriahq/noria/cluster/cost"
 	"github.com/noriahq/noria/ring"
 )
@@ -40,7 +41,7 @@ type costNode struct {
 	gateway  bool
 	draining bool
 	core     *Core
-	store    *bucket.Store
+	store    *store.Store
 	heldKeys []string
 }
 
@@ -78,9 +79,9 @@ func newCostCluster(t *testing.T, f cost.Fleet) *costCluster {
 func (tc *costCluster) addNode(gateway bool) *costNode {
 	tc.t.Helper()
 	n := &costNode{id: ring.Member(fmt.Sprintf("node-%03d", len(tc.nodes))), gateway: gateway}
-	stores := [2]*bucket.Store{}
+	stores := [2]*store.Store{}
 	for i := range stores {
-		s, err := bucket.NewStore(bucket.StoreConfig{Partitions: tc.parts})
+		s, err := store.NewStore(store.StoreConfig{Partitions: tc.parts})
 		if err != nil {
 			tc.t.Fatal(err)
 		}

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/store"
 	"github.com/noriahq/noria/cluster/core/internal/copies"
 	"github.com/noriahq/noria/ring"
 )
@@ -18,7 +19,7 @@ type reader struct {
 	limits []bucket.Limit
 
 	parcels *arena[Parcel]
-	changes *arena[bucket.Change]
+	changes *arena[store.Change]
 }
 
 func (r *reader) fail(format string, args ...any) {

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/store"
 	"github.com/noriahq/noria/cluster/core/internal/copies"
 	"github.com/noriahq/noria/ring"
 )
@@ -31,7 +32,7 @@ func TestUndescribedCopyIsIgnored(t *testing.T) {
 	tc := newTestCluster(t, "a", "b")
 	a := tc.cores["a"]
 	p := ring.Partition(slices.IndexFunc(a.parts, func(q partition) bool { return q.state == holding }))
-	spent := []bucket.State{{Key: "k", Limit: bucket.Limit{Burst: 10}, Debt: 10}}
+	spent := []store.State{{Key: "k", Limit: bucket.Limit{Burst: 10}, Debt: 10}}
 	for name, msg := range map[string]Message{
 		"a stale handoff": {Kind: Handoff, Parts: []Parcel{{Partition: p, Term: 1, Chunks: 1, Stale: true, States: spent}}},
 		"an offer":        {Kind: Merge, Parts: []Parcel{{Partition: p, Term: 1}}},
@@ -71,7 +72,7 @@ func TestInvalidDescriptionIsRejected(t *testing.T) {
 			t.Errorf("%+v: want valid %t", d, want)
 		}
 	}
-	pl := Parcel{States: []bucket.State{{Key: descriptionMark + "\xff"}}}
+	pl := Parcel{States: []store.State{{Key: descriptionMark + "\xff"}}}
 	if pl.unpackDescription(); pl.isDescribed() || len(pl.States) > 0 {
 		t.Errorf("an undecodable description gives %+v", pl)
 	}

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/store"
 	"github.com/noriahq/noria/cluster/core/internal/quorum"
 	"github.com/noriahq/noria/ring"
 )
@@ -42,9 +42,9 @@ func FuzzTell(f *testing.F) {
 		f.Add((&Message{Kind: k, Boot: 1, Round: 2, Parts: []Parcel{
 			{
 				Partition: 3, Term: maxTerm, Round: 1, Chunk: 9, Chunks: 1 << 16, Cold: true, ColdFor: 1 << 62,
-				States: []bucket.State{{Key: "k", Debt: -1}},
+				States: []store.State{{Key: "k", Debt: -1}},
 			},
-			{Partition: 3, Term: 2, Round: 1, Chunks: 1, Stale: true, Changes: []bucket.Change{{Partition: 3}}},
+			{Partition: 3, Term: 2, Round: 1, Chunks: 1, Stale: true, Changes: []store.Change{{Partition: 3}}},
 		}}).Append(nil))
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {

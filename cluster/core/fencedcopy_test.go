@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/store"
 	"github.com/noriahq/noria/cluster/core/internal/copies"
 	"github.com/noriahq/noria/ring"
 )
@@ -50,9 +51,9 @@ func TestRetryAtBranchReplacesUnconfirmedAttempt(t *testing.T) {
 			p++
 		}
 		r := bucket.Request{Key: "k", Limit: bucket.Limit{Burst: 10}, Cost: 3, Reserve: time.Hour, Durability: bucket.Sync}
-		reserve := func(c *Core, id string, by uint64) []bucket.Hold {
+		reserve := func(c *Core, id string, by uint64) []store.Hold {
 			r.ID = id
-			holds, err := c.Store.TakeFor(s.now, []bucket.Item{{Partition: p, Request: &r}}, bucket.Attempt{Asker: by, Number: 1})
+			holds, err := c.Store.TakeFor(s.now, []store.Item{{Partition: p, Request: &r}}, store.Attempt{Asker: by, Number: 1})
 			if err != nil {
 				t.Fatal(err)
 			}

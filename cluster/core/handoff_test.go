@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/store"
 	"github.com/noriahq/noria/cluster/core/internal/copies"
 	"github.com/noriahq/noria/ring"
 )
@@ -40,7 +41,7 @@ func TestRetriedHandoffSkipsNoBucket(t *testing.T) {
 		tc.setMembers("-a", "b")
 		tc.exchange()
 		tc.advance(time.Second)
-		got := slices.DeleteFunc(b.Store.Export(tc.now, p), func(s bucket.State) bool { return !strings.HasPrefix(s.Key, "quota") })
+		got := slices.DeleteFunc(b.Store.Export(tc.now, p), func(s store.State) bool { return !strings.HasPrefix(s.Key, "quota") })
 		if !b.Holds(ring.Partition(p)) || len(got) != quotas || sent <= slices.Max(lost) {
 			t.Errorf("after the loss of the messages %v of %d, b has %d of %d spent quotas; it holds them: %v",
 				lost, sent+1, len(got), quotas, b.Holds(ring.Partition(p)))
@@ -146,7 +147,7 @@ func TestCompleteHandoffEndsColdStart(t *testing.T) {
 	s.drop = onlyHeartbeats
 	s.do("drain", []string{string(holder.Self)})
 	target := s.cores[holder.rings.targetOf(0).id]
-	if err := target.Store.SetUnknown(s.now, 0, bucket.Loss{Term: uint64(term)}); err != nil {
+	if err := target.Store.SetUnknown(s.now, 0, store.Loss{Term: uint64(term)}); err != nil {
 		t.Fatal(err)
 	}
 	s.drop = nil

@@ -1,6 +1,9 @@
 package core
 
-import "github.com/noriahq/noria/bucket"
+import (
+	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/store"
+)
 
 // This file is the receiving side of replication. Each Parcel has either a chunk of a full replica
 // or incremental changes.
@@ -33,7 +36,7 @@ func (n *Core) onReplicate(now bucket.Instant, from *member, msg *Message, r *Re
 		}
 		n.onOtherHolder(now, from, pl)
 		if q.hasReplicaOfOther(from, pl.Term) {
-			n.displaceRival(now, p, pl.Term, bucket.BranchIn(pl.States), pl.Chunks > 0)
+			n.displaceRival(now, p, pl.Term, store.BranchIn(pl.States), pl.Chunks > 0)
 		}
 		fill := versionAt(pl.Term, max(pl.seq(), pl.fillSeq))
 		if (pl.Chunks > 0 || pl.fillSeq > 0) && q.replica.get().Exists() && fill.Compare(q.replica.get().Newest()) > 0 {
@@ -77,7 +80,7 @@ func (n *Core) onReplicate(now bucket.Instant, from *member, msg *Message, r *Re
 // alone is no proof, because the receiver may have reached it with a rival's buckets.
 func (n *Core) provesHandoff(now bucket.Instant, from *member, pl *Parcel) bool {
 	p := int(pl.Partition)
-	q, branch := &n.parts[p], bucket.BranchIn(pl.States)
+	q, branch := &n.parts[p], store.BranchIn(pl.States)
 	if branch == 0 && q.replica.get().Exists() {
 		branch = n.Replicas.BranchOf(p)
 	}

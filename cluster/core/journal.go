@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/store"
 	"github.com/noriahq/noria/cluster/core/internal/copies"
 	"github.com/noriahq/noria/ring"
 )
@@ -132,12 +133,12 @@ func (n *Core) journalPending(now bucket.Instant) {
 
 // recordChanges journals a holder's changes, sorted by partition, after they were queued in
 // messages first through last.
-func (r *recorder) recordChanges(all []bucket.Change, first, last uint64) {
+func (r *recorder) recordChanges(all []store.Change, first, last uint64) {
 	if r.config.Journal == nil || len(all) == 0 {
 		return
 	}
 	var parcels []Parcel
-	for some := range chunkBy(all, func(a, b bucket.Change) bool { return a.Partition == b.Partition }) {
+	for some := range chunkBy(all, func(a, b store.Change) bool { return a.Partition == b.Partition }) {
 		p := some[0].Partition
 		q := &r.parts[p]
 		if q.replication.get().changeSeq < first { // no message had the changes

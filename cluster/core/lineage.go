@@ -5,17 +5,18 @@ import (
 	"slices"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/store"
 )
 
 // A crash may leave an heir with only changes, and a torn journal with some parcels of a full copy.
-// Failover may start from those, so each carries its buckets' bucket.Lineage, unless the receiver has
+// Failover may start from those, so each carries its buckets' store.Lineage, unless the receiver has
 // a full replica.
 
 // cutWithLineage returns the first chunk of all, as chunkBySize does, and its records in l, which may be nil.
 // It is no iterator, because that would allocate for each changed partition.
 func cutWithLineage[T any](
-	now bucket.Instant, l *bucket.Lineage, all []T, maxEntries int, size func(*T) int, state func(*T) *bucket.State,
-) (chunk []T, records []bucket.State) {
+	now bucket.Instant, l *store.Lineage, all []T, maxEntries int, size func(*T) int, state func(*T) *store.State,
+) (chunk []T, records []store.State) {
 	if l == nil {
 		return firstChunk(all, maxEntries, size), nil
 	}
@@ -29,9 +30,9 @@ func cutWithLineage[T any](
 	return chunk, append(records, l.Branch())
 }
 
-func chunkStates(now bucket.Instant, p int, of *bucket.Store, all []bucket.State, sizes transferSizes) [][]bucket.State {
+func chunkStates(now bucket.Instant, p int, of *store.Store, all []store.State, sizes transferSizes) [][]store.State {
 	if sizes.sortsKeys {
-		slices.SortFunc(all, func(a, b bucket.State) int { return cmp.Compare(a.Key, b.Key) })
+		slices.SortFunc(all, func(a, b store.State) int { return cmp.Compare(a.Key, b.Key) })
 	}
 	pieces := slices.Collect(chunkBySize(all, sizes.parcelEntries, stateSize))
 	if len(pieces) <= 1 {
@@ -47,8 +48,8 @@ func chunkStates(now bucket.Instant, p int, of *bucket.Store, all []bucket.State
 			isAttached[share.Key] = true
 		}
 	}
-	all, pieces = slices.DeleteFunc(all, func(st bucket.State) bool { return isAttached[st.Key] }), nil
-	itself := func(st *bucket.State) *bucket.State { return st }
+	all, pieces = slices.DeleteFunc(all, func(st store.State) bool { return isAttached[st.Key] }), nil
+	itself := func(st *store.State) *store.State { return st }
 	for len(all) > 0 {
 		states, records := cutWithLineage(now, l, all, sizes.parcelEntries, stateSize, itself)
 		pieces, all = append(pieces, append(records, states...)), all[len(states):]
@@ -57,12 +58,12 @@ func chunkStates(now bucket.Instant, p int, of *bucket.Store, all []bucket.State
 }
 
 // cutChanges returns the Changes and States of the first parcel for the heir.
-func (q *partition) cutChanges(now bucket.Instant, of *bucket.Store, all []bucket.Change) ([]bucket.Change, []bucket.State) {
+func (q *partition) cutChanges(now bucket.Instant, of *store.Store, all []store.Change) ([]store.Change, []store.State) {
 	return cutWithLineage(now, q.replication.edit().unreplicatedLineage(of, all[0].Partition), all, maxParcelEntries, changeSize,
-		func(c *bucket.Change) *bucket.State { return &c.State })
+		func(c *store.Change) *store.State { return &c.State })
 }
 
-func (q *partition) attachLineage(now bucket.Instant, of *bucket.Store, pl *Parcel) {
+func (q *partition) attachLineage(now bucket.Instant, of *store.Store, pl *Parcel) {
 	l := q.replication.edit().unreplicatedLineage(of, int(pl.Partition))
 	if l == nil {
 		return

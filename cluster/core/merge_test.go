@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/store"
 	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/core/internal/copies"
 	"github.com/noriahq/noria/ring"
@@ -246,9 +247,9 @@ func TestMixedCopyStaysMixedAfterRestart(t *testing.T) {
 	const earlier, later = Term(1 << copies.EraBits), Term(2 << copies.EraBits)
 	n := newMergeNode(t, newTables(), noBug)
 	for _, term := range []Term{earlier, later} {
-		state := bucket.State{Key: fmt.Sprint(term), Limit: bucket.Limit{Burst: 10}, Debt: 2}
+		state := store.State{Key: fmt.Sprint(term), Limit: bucket.Limit{Burst: 10}, Debt: 2}
 		d := description{Last: versionAt(term, 5), Full: versionAt(term, copies.Final)}
-		n.mergeCopy(historyNow, 0, inSaved, &wholeCopy{partitionCopy{Description: d}, copies.Contents{States: []bucket.State{state}}})
+		n.mergeCopy(historyNow, 0, inSaved, &wholeCopy{partitionCopy{Description: d}, copies.Contents{States: []store.State{state}}})
 	}
 	n.restart()
 	n.becomeHolder(historyNow, 0, later.next()) // it descends from the later copy only
@@ -288,7 +289,7 @@ func reproTornCopy(t *testing.T, bug string) (shows bool) {
 		return &Message{Kind: Merge, Boot: boot, Round: number, Parts: parcels}
 	}
 	chunk := func(i, of int, key string) Parcel {
-		return Parcel{Term: 1, Round: 5, Chunk: i, Chunks: of, States: []bucket.State{{Key: key, Limit: bucket.Limit{Burst: 9}, Debt: 1}}}
+		return Parcel{Term: 1, Round: 5, Chunk: i, Chunks: of, States: []store.State{{Key: key, Limit: bucket.Limit{Burst: 9}, Debt: 1}}}
 	}
 	end := Parcel{Term: 1, Round: 6}
 	first, second, last := record(1, 2, chunk(0, 2, "x")), record(1, 2, chunk(1, 2, "y")), record(1, 2, end)

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/store"
 	"github.com/noriahq/noria/cluster/core/internal/copies"
 )
 
@@ -44,7 +45,7 @@ type knownLoss struct {
 
 // A knownCopy is a copy together with the truth about it.
 type knownCopy struct {
-	store       *bucket.Store
+	store       *store.Store
 	description description
 
 	changes      map[int]knownChange // by time
@@ -134,7 +135,7 @@ func (h *history) succeed(replica *knownCopy, term Term) (*knownCopy, Term) {
 		clear(next.inherited)
 		next.store, next.changes, next.loss = simStore(), map[int]knownChange{}, &knownLoss{own.holder, replica.fill, h.tick(), term}
 		_ = next.store.Branch(historyNow, 0, uint64(nextTerm))
-		_ = next.store.SetUnknown(instantOf(h.clock), 0, bucket.Loss{Term: uint64(term), Round: uint64(replica.fill)})
+		_ = next.store.SetUnknown(instantOf(h.clock), 0, store.Loss{Term: uint64(term), Round: uint64(replica.fill)})
 	}
 	next.inherited[next.era] = next.holder
 	own.description.Full.Seq = copies.Final

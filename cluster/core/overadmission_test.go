@@ -5,14 +5,15 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/store"
 	"github.com/noriahq/noria/cluster/core/internal/quorum"
 )
 
 // newUnjoinedCore returns the Core of node a, with one partition and no view.
 func newUnjoinedCore(t *testing.T) *Core {
 	t.Helper()
-	newStore := func() *bucket.Store {
-		s, err := bucket.NewStore(bucket.StoreConfig{Partitions: 1})
+	newStore := func() *store.Store {
+		s, err := store.NewStore(store.StoreConfig{Partitions: 1})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -41,7 +42,7 @@ func TestFailoverWaitAllowsForClockDrift(t *testing.T) {
 
 // A delayed refund must not erase the spend that overtook it.
 func TestOnlyOrderedRefundLowersReplica(t *testing.T) {
-	spend := bucket.State{Key: "k", Limit: bucket.MustParseLimit("1/s burst 10"), Debt: 8}
+	spend := store.State{Key: "k", Limit: bucket.MustParseLimit("1/s burst 10"), Debt: 8}
 	refund := spend
 	refund.Debt = 2
 	for ordered, want := range map[bool]int64{true: refund.Debt, false: spend.Debt} {
@@ -49,8 +50,8 @@ func TestOnlyOrderedRefundLowersReplica(t *testing.T) {
 		if ordered {
 			refundSeq = 3
 		}
-		n.replicas.apply(0, 0, &Parcel{Term: 1, Changes: []bucket.Change{{State: spend}}}, 2, true)
-		n.replicas.apply(0, 0, &Parcel{Term: 1, Changes: []bucket.Change{{State: refund, Replaces: true}}}, refundSeq, ordered)
+		n.replicas.apply(0, 0, &Parcel{Term: 1, Changes: []store.Change{{State: spend}}}, 2, true)
+		n.replicas.apply(0, 0, &Parcel{Term: 1, Changes: []store.Change{{State: refund, Replaces: true}}}, refundSeq, ordered)
 		if got := n.Replicas.Export(0, 0); len(got) != 1 || got[0].Debt != want {
 			t.Errorf("ordered %t: the replica has %+v, want a debt of %d", ordered, got, want)
 		}

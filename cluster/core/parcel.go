@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/store"
 )
 
 // A message stays below maxMessageBytes + maxParcelBytes + one entry, half the transport's 256 KiB limit.
@@ -26,13 +27,13 @@ type transferSizes struct {
 }
 
 // exportParcels splits p into one or more parcels, using first as the template.
-func (n *Core) exportParcels(now bucket.Instant, p int, store *bucket.Store, first Parcel) (parcels []Parcel) {
+func (n *Core) exportParcels(now bucket.Instant, p int, buckets *store.Store, first Parcel) (parcels []Parcel) {
 	add := func(pl Parcel) {
 		pl.Chunk = len(parcels)
 		parcels = append(parcels, pl)
 	}
-	allStates, allIDs, allCaptured := bucket.CapturePartition(store, now, p)
-	for _, states := range chunkStates(now, p, store, allStates, n.sizes) {
+	allStates, allIDs, allCaptured := store.CapturePartition(buckets, now, p)
+	for _, states := range chunkStates(now, p, buckets, allStates, n.sizes) {
 		pl := first
 		pl.States = states
 		add(pl)
@@ -93,7 +94,7 @@ func firstChunk[T any](all []T, maxEntries int, size func(*T) int) []T {
 // entryBytes bounds an encoded entry, excluding strings.
 const entryBytes = 100
 
-func stateSize(s *bucket.State) int {
+func stateSize(s *store.State) int {
 	size := entryBytes + len(s.Key) + len(s.Limit.Zone)
 	if s.HasHistory() || s.Limit.HasBan() { // sliding window admissions or ban state
 		size += historyBytes + len(s.Steps)
@@ -101,7 +102,7 @@ func stateSize(s *bucket.State) int {
 	return size
 }
 
-func changeSize(c *bucket.Change) int {
+func changeSize(c *store.Change) int {
 	size := stateSize(&c.State)
 	for i := range c.Reserved {
 		size += reservedSize(&c.Reserved[i])
@@ -112,13 +113,13 @@ func changeSize(c *bucket.Change) int {
 	return size
 }
 
-func reservedSize(r *bucket.Reserved) int {
+func reservedSize(r *store.Reserved) int {
 	return entryBytes + len(r.Key) + len(r.ID) + len(r.Limit.Zone)
 }
 
-func capturedSize(c *bucket.Captured) int { return entryBytes + c.StringBytes() }
+func capturedSize(c *store.Captured) int { return entryBytes + c.StringBytes() }
 
-func idSize(r *bucket.Remembered) int {
+func idSize(r *store.Remembered) int {
 	return entryBytes + len(r.Key) + len(r.ID) + len(r.Decision.Node)
 }
 

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/store"
 	"github.com/noriahq/noria/cluster/core/internal/copies"
 	"github.com/noriahq/noria/ring"
 )
@@ -168,8 +169,8 @@ func (n *Core) becomeHolder(now bucket.Instant, p int, term Term) {
 	q.receipt.clear()
 	q.claim().clear() // other copies for the same round are still accepted, and merged
 	q.floor.update((*versionFloor).clearWatermark)
-	_ = n.Store.Branch(now, p, bucket.Trunk) // stored data of older releases may have no branch
-	n.recordCopy(now, p)                     // before any request can change the buckets
+	_ = n.Store.Branch(now, p, store.Trunk) // stored data of older releases may have no branch
+	n.recordCopy(now, p)                    // before any request can change the buckets
 	n.Store.Hold(p)
 	n.queueReplica(p)
 	n.routes.publish(p)
@@ -263,7 +264,7 @@ func (n *Core) recordTerm(p int, term Term) {
 
 // LastCopy returns the store with the last holder's state of p: Store on that holder, Replicas on
 // its heir. It returns nil if there is none or this node serves p.
-func (n *Core) LastCopy(p ring.Partition) *bucket.Store {
+func (n *Core) LastCopy(p ring.Partition) *store.Store {
 	switch q := &n.parts[p]; {
 	case q.state == stale && q.frozen().get().Term() >= q.term:
 		return n.Store

@@ -3,7 +3,7 @@ package core
 import (
 	"cmp"
 
-	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/store"
 	"github.com/noriahq/noria/cluster/core/internal/copies"
 )
 
@@ -26,7 +26,7 @@ type replication struct { //nolint:recvcheck // readers get a copy from sparse.g
 	fillSeq  uint64 // the one in flight, or 0
 	fillLeft int    // its unacknowledged parcels
 
-	lineage *bucket.Lineage // cache of unreplicatedLineage
+	lineage *store.Lineage // cache of unreplicatedLineage
 }
 
 // inherit makes a handoff's sender the former heir. It keeps a replica until the heir has one.
@@ -107,7 +107,7 @@ func (r *replication) dropMember(m *member) {
 }
 
 // unreplicatedLineage returns nil if there is no lineage or the heir has it.
-func (r *replication) unreplicatedLineage(of *bucket.Store, p int) *bucket.Lineage {
+func (r *replication) unreplicatedLineage(of *store.Store, p int) *store.Lineage {
 	if r.heir != nil {
 		return nil
 	}

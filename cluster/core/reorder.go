@@ -4,7 +4,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/store"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -54,7 +54,7 @@ func (r *replacements) last(p ring.Partition, key string) version {
 // withoutReplaced copies pl, omitting buckets that the same holder's later message replaced.
 // Request IDs and reservations stay, since they may not have fit in that message.
 func (r *replacements) withoutReplaced(pl *Parcel, seq uint64) *Parcel {
-	isOvertaken := func(st bucket.State) bool {
+	isOvertaken := func(st store.State) bool {
 		last := r.last(pl.Partition, st.Key)
 		return last.Term == pl.Term && last.Seq > seq
 	}

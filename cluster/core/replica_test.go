@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/store"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -93,7 +94,7 @@ func TestRefundReachesNextHeir(t *testing.T) {
 
 func testRefundReachesNextHeir(t *testing.T, busy bool) {
 	t.Helper()
-	attempt := bucket.Attempt{Asker: 1, Number: 1}
+	attempt := store.Attempt{Asker: 1, Number: 1}
 	tc := newTestCluster(t, "a", "b")
 	tc.start("c", false)
 	chunked := func(_, to ring.Member, m *Message) bool {
@@ -116,7 +117,7 @@ func testRefundReachesNextHeir(t *testing.T, busy bool) {
 				tc.deliver("a", o)
 			}
 		}
-		if _, err := a.Store.TakeFor(tc.now, []bucket.Item{{Partition: p, Request: r}}, attempt); err != nil {
+		if _, err := a.Store.TakeFor(tc.now, []store.Item{{Partition: p, Request: r}}, attempt); err != nil {
 			t.Fatal(err)
 		}
 		replicate()
@@ -161,8 +162,8 @@ func TestFullReplicaIsAppliedAtomically(t *testing.T) {
 	for _, chunks := range []int{1, 2, 3} {
 		tc := newTestCluster(t, "a", "b")
 		a, b, p := tc.cores["a"], tc.cores["b"], strings.Index(tc.holders(), "a")
-		seq, spent := a.seq+100, []bucket.State{{Key: "k", Limit: bucket.Limit{Burst: 10}, Debt: 1}}
-		id := []bucket.Remembered{{Key: "k", ID: "id", Decision: bucket.Decision{Allowed: true}}}
+		seq, spent := a.seq+100, []store.State{{Key: "k", Limit: bucket.Limit{Burst: 10}, Debt: 1}}
+		id := []store.Remembered{{Key: "k", ID: "id", Decision: bucket.Decision{Allowed: true}}}
 		for i, pl := range []Parcel{
 			{Round: seq, Chunk: 2, Chunks: 3},
 			{Round: seq, Chunk: 0, Chunks: 3, States: spent},
@@ -369,10 +370,10 @@ func TestReportNamesNewestFullReplicaOfItsTerm(t *testing.T) {
 // arrives before the holder crashes. Its debt lacks the charge, so the request ID must be gone too.
 func TestFullReplicaEndsRefundedCharge(t *testing.T) {
 	tc := newTestCluster(t, "a", "b")
-	p, attempt := strings.Index(tc.holders(), "b"), bucket.Attempt{Asker: 1, Number: 1}
+	p, attempt := strings.Index(tc.holders(), "b"), store.Attempt{Asker: 1, Number: 1}
 	r := &bucket.Request{Key: "k", Limit: bucket.Limit{Burst: 10}, Cost: 1, ID: "id", Durability: bucket.Sync}
 	b := tc.cores["b"]
-	if _, err := b.Store.TakeFor(tc.now, []bucket.Item{{Partition: p, Request: r}}, attempt); err != nil {
+	if _, err := b.Store.TakeFor(tc.now, []store.Item{{Partition: p, Request: r}}, attempt); err != nil {
 		t.Fatal(err)
 	}
 	tc.settle()

@@ -4,6 +4,7 @@ import (
 	"errors"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/store"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -13,11 +14,11 @@ type replicaStore struct {
 	parts   []partition
 	backlog *backlog
 
-	tombstones  tombstones      // request IDs that refunds removed
-	replaced    replacements    // the last message that overwrote each bucket
-	isDiscarded []bool          // by partition: dropped, and awaiting purge
-	discarded   int             // partitions with isDiscarded
-	oneState    [1]bucket.State // buffer for apply
+	tombstones  tombstones     // request IDs that refunds removed
+	replaced    replacements   // the last message that overwrote each bucket
+	isDiscarded []bool         // by partition: dropped, and awaiting purge
+	discarded   int            // partitions with isDiscarded
+	oneState    [1]store.State // buffer for apply
 	prefetcher  prefetcher
 }
 
@@ -62,11 +63,11 @@ func (s *replicaStore) apply(now bucket.Instant, p int, pl *Parcel, seq uint64, 
 	return hadRoom
 }
 
-func (s *replicaStore) importIDs(now bucket.Instant, p int, from version, ids []bucket.Remembered) {
+func (s *replicaStore) importIDs(now bucket.Instant, p int, from version, ids []store.Remembered) {
 	if len(ids) == 0 {
 		return
 	}
-	g, kept := &s.tombstones, make([]bucket.Remembered, 0, len(ids))
+	g, kept := &s.tombstones, make([]store.Remembered, 0, len(ids))
 	for i := range ids {
 		r := &ids[i]
 		id := tombstoneKey{p, r.Key, r.ID}
@@ -85,7 +86,7 @@ func (s *replicaStore) importIDs(now bucket.Instant, p int, from version, ids []
 }
 
 // importReserved must follow the import of the reservations' buckets.
-func (s *replicaStore) importReserved(now bucket.Instant, p int, all []bucket.Reserved) (hadRoom bool) {
+func (s *replicaStore) importReserved(now bucket.Instant, p int, all []store.Reserved) (hadRoom bool) {
 	return !errors.Is(s.config.Replicas.FollowReserved(now, p, all), bucket.ErrFull)
 }
 

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/store"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -191,7 +192,7 @@ func reproLease(t *testing.T, bug string) (shows bool) {
 	tc := newTestCluster(t, "a")
 	r := bucket.Request{Key: "k", Limit: bucket.Limit{Tokens: 1000, Per: time.Second, Burst: 1000}, Cost: 50}
 	for p := range simPartitions {
-		if _, err := tc.cores["a"].Store.Lend(tc.now, p, &r, &bucket.Lending{To: "z", Serial: 1, For: LeaseFor}); err != nil {
+		if _, err := tc.cores["a"].Store.Lend(tc.now, p, &r, &store.Lending{To: "z", Serial: 1, For: LeaseFor}); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/store"
 	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/ring"
 )
@@ -27,7 +28,7 @@ func TestResetSurvivesNetworkPartitions(t *testing.T) {
 			}
 		}
 		tc.settle()
-		fill := func(store *bucket.Store, part int) error {
+		fill := func(store *store.Store, part int) error {
 			if seed%2 == 0 {
 				return store.Reset(part, key(part))
 			}

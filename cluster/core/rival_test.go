@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/store"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -30,12 +31,12 @@ func newRivals(t *testing.T) rivals {
 }
 
 // spentOn returns the states of a partition that has spent tokens on a branch.
-func (s rivals) spentOn(branch uint64, tokens int64) []bucket.State {
-	store := simStore()
-	if err := store.Branch(s.now, s.p, branch); err != nil {
+func (s rivals) spentOn(branch uint64, tokens int64) []store.State {
+	buckets := simStore()
+	if err := buckets.Branch(s.now, s.p, branch); err != nil {
 		s.t.Fatal(err)
 	}
-	return append(store.Export(s.now, s.p), bucket.State{Key: "k", Limit: bucket.Limit{Burst: 10}, Debt: tokens})
+	return append(buckets.Export(s.now, s.p), store.State{Key: "k", Limit: bucket.Limit{Burst: 10}, Debt: tokens})
 }
 
 // replicate sends the heir a parcel of the rival, with the lowest sequence number, and reports whether it is confirmed.
@@ -46,7 +47,7 @@ func (s rivals) replicate(pl Parcel, terms Term) bool {
 	return r.Confirms(pl.Partition)
 }
 
-func (s rivals) debtIn(store *bucket.Store) int64 {
+func (s rivals) debtIn(store *store.Store) int64 {
 	st, _ := store.State(s.now, s.p, "k")
 	return st.Debt
 }
@@ -98,8 +99,8 @@ func TestRivalChangesNeedLineage(t *testing.T) {
 			q.floor.edit().announce(versionAt(q.term, 1000), s.heir.members[s.holder.Self])
 			want = 0
 		}
-		change := bucket.Change{State: bucket.State{Key: "k", Limit: bucket.Limit{Burst: 10}, Debt: 9}}
-		if isConfirmed := s.replicate(Parcel{Changes: []bucket.Change{change}}, 0); isConfirmed || s.debtIn(s.heir.Replicas) != want {
+		change := store.Change{State: store.State{Key: "k", Limit: bucket.Limit{Burst: 10}, Debt: 9}}
+		if isConfirmed := s.replicate(Parcel{Changes: []store.Change{change}}, 0); isConfirmed || s.debtIn(s.heir.Replicas) != want {
 			t.Errorf("released: %t; confirmed: %t, with %d tokens spent, want %d", isReleased, isConfirmed, s.debtIn(s.heir.Replicas), want)
 		}
 	}
@@ -144,7 +145,7 @@ func TestOnlyOwnBranchProvesHandoff(t *testing.T) {
 	q, receiver := &n.parts[s.p], n.members[s.heir.Self]
 	n.stopHolding(s.p, sending)
 	q.outgoing().edit().receiver, q.outgoing().edit().term = receiver, q.term.next()
-	expect := func(name string, now bucket.Instant, from *member, states []bucket.State, want bool) {
+	expect := func(name string, now bucket.Instant, from *member, states []store.State, want bool) {
 		t.Helper()
 		if got := n.provesHandoff(now, from, &Parcel{Partition: ring.Partition(s.p), Term: q.term.next(), States: states}); got != want {
 			t.Errorf("%s: proves the handoff: %t, want %t", name, got, want)

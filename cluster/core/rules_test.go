@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/store"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -205,7 +206,7 @@ func TestLargePartitionIsChunked(t *testing.T) {
 	tc.settle()
 	tc.setMembers("-a", "b")
 	tc.settle()
-	if got := len(bucket.WithoutLineage(tc.cores["b"].Store.Export(tc.now, 3))); got != keys {
+	if got := len(store.WithoutLineage(tc.cores["b"].Store.Export(tc.now, 3))); got != keys {
 		t.Errorf("%d buckets arrived, want %d", got, keys)
 	}
 	if got := len(tc.cores["b"].Store.ExportIDs(tc.now, 3)); got != keys {

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/store"
 	"github.com/noriahq/noria/cluster/core/internal/copies"
 	"github.com/noriahq/noria/ring"
 )
@@ -85,7 +86,7 @@ func (u Upgrade) Begin(now bucket.Instant, holders int) {
 	n.upgradeHolders = holders
 	for p := range n.parts {
 		if q := &n.parts[p]; q.saved().get().Exists() && !q.saved().get().isJournaled {
-			_ = n.Saved.Branch(now, p, bucket.Trunk) // so that later spend is summed; on failure, merges take the maximum
+			_ = n.Saved.Branch(now, p, store.Trunk) // so that later spend is summed; on failure, merges take the maximum
 		}
 	}
 }
@@ -104,7 +105,7 @@ func (Upgrade) FilterCarried(msg *Message) {
 	// Keep only full copies of a holder's own buckets, which copies.Final marks.
 	msg.Parts = slices.DeleteFunc(msg.Parts, func(pl Parcel) bool { return pl.Chunks == 0 || pl.seq() != copies.Final })
 	for i := range msg.Parts {
-		msg.Parts[i].States = bucket.WithoutLineage(msg.Parts[i].States)
+		msg.Parts[i].States = store.WithoutLineage(msg.Parts[i].States)
 	}
 }
 
@@ -138,7 +139,7 @@ func (u Upgrade) isPartial(q *partition, hasTerm bool) bool {
 func (u Upgrade) markUnknown(now bucket.Instant, p int) {
 	_, expected := u.count()
 	u.core.upgradeEpoch = u.core.epoch
-	_ = u.core.Store.SetUnknown(now, p, bucket.Loss{Term: maxTerm, Round: uint64(expected)}) // on failure, it only marks a cold start
+	_ = u.core.Store.SetUnknown(now, p, store.Loss{Term: maxTerm, Round: uint64(expected)}) // on failure, it only marks a cold start
 }
 
 // Merged returns the argument of Begin once all local saved buckets are merged, and otherwise 0.

@@ -1,6 +1,9 @@
 package core
 
-import "github.com/noriahq/noria/bucket"
+import (
+	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/store"
+)
 
 // A savedStore keeps recovered or diverged buckets in Config.Saved until their holders merge them.
 type savedStore struct {
@@ -9,10 +12,10 @@ type savedStore struct {
 
 	outlastsRuns bool // the node saves state
 
-	unmerged int             // partitions with saved buckets
-	isLost   bool            // the saved state was unreadable
-	isClosed bool            // the node is leaving, and rejects evacuations
-	oneState [1]bucket.State // buffer for importParcel
+	unmerged int            // partitions with saved buckets
+	isLost   bool           // the saved state was unreadable
+	isClosed bool           // the node is leaving, and rejects evacuations
+	oneState [1]store.State // buffer for importParcel
 
 	// Until the first view.
 	lastRecords []version      // by partition: the incarnation and number of its last record

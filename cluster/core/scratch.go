@@ -1,6 +1,6 @@
 package core
 
-import "github.com/noriahq/noria/bucket"
+import "github.com/noriahq/noria/bucket/store"
 
 // An arena allocates slices that it reuses after reset. The zero value is ready to use.
 type arena[T any] struct {
@@ -36,7 +36,7 @@ func (a *arena[T]) reset() {
 // scratch backs replication messages, which can total megabytes per Tick.
 type scratch struct {
 	parcels arena[Parcel]
-	changes arena[bucket.Change]
+	changes arena[store.Change]
 }
 
 func (s *scratch) reset() {

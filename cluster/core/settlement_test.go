@@ -6,13 +6,14 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/store"
 	"github.com/noriahq/noria/ring"
 )
 
 // A quotaKey is the key "k" of a partition, under a quota of 1,000 tokens.
 type quotaKey struct {
 	tc    *testCluster
-	store *bucket.Store
+	store *store.Store
 	part  int
 }
 
@@ -127,7 +128,7 @@ func TestLostSettlementAtNextHeir(t *testing.T) {
 func TestFullHeirDoesNotConfirm(t *testing.T) {
 	tc := newTestCluster(t, "a", "b")
 	a := tc.cores["a"]
-	small, err := bucket.NewStore(bucket.StoreConfig{Partitions: simPartitions, MaxReservations: 1})
+	small, err := store.NewStore(store.StoreConfig{Partitions: simPartitions, MaxReservations: 1})
 	if err != nil {
 		t.Fatal(err)
 	}

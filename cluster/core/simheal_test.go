@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/store"
 	"github.com/noriahq/noria/cluster/internal/timing"
 	"github.com/noriahq/noria/ring"
 )
@@ -58,7 +59,7 @@ func (s *sim) awaitSilentLeavers() {
 		return err != nil && slices.ContainsFunc(s.parts[b.part].missing, func(o *simNode) bool { return o.missedDeadline })
 	}
 	if slices.ContainsFunc(s.budgets, isWaiting) {
-		s.runFor(bucket.RecoveryWait)
+		s.runFor(store.RecoveryWait)
 	}
 }
 

@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/store"
 )
 
 // A simLease is a node's lease of one key.
@@ -92,7 +93,7 @@ func (s *sim) borrow(n *simNode, k *simKey, l *simLease, want int64) {
 	l.busy = true
 	s.serial++
 	sent := s.clock(n)
-	ln := bucket.Lending{To: string(n.id), Serial: s.serial, For: LeaseFor}
+	ln := store.Lending{To: string(n.id), Serial: s.serial, For: LeaseFor}
 	if want > 0 {
 		if sent >= l.Until() {
 			ln.Back = l.End(sent)

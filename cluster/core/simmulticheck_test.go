@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/store"
 	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/ring"
 )
@@ -57,14 +58,14 @@ type simMultiCheck struct {
 type multiAttempt struct {
 	check *simMultiCheck
 	at    *simNode
-	by    bucket.Attempt
+	by    store.Attempt
 	left  int // keys without a response
 	ended bool
 }
 
 type attemptAt struct {
 	at *simNode
-	by bucket.Attempt
+	by store.Attempt
 }
 
 func (s *sim) multiCheckLoop() {
@@ -112,9 +113,9 @@ func (s *sim) sendAttempt(c *simMultiCheck, wait time.Duration) {
 		return
 	}
 	w.last++
-	t := &multiAttempt{check: c, at: n, by: bucket.Attempt{Asker: 1, Number: w.last}, left: len(c.keys)}
+	t := &multiAttempt{check: c, at: n, by: store.Attempt{Asker: 1, Number: w.last}, left: len(c.keys)}
 	if w.bug == sharedHold {
-		t.by = bucket.Attempt{Asker: 2, Number: ring.Hash(c.id)}
+		t.by = store.Attempt{Asker: 2, Number: ring.Hash(c.id)}
 	}
 	for _, k := range c.keys {
 		s.runAtHolder(n, k, func(m *simNode) { s.decideAttempt(t, m, k) })
@@ -155,7 +156,7 @@ func (s *sim) decideAttempt(t *multiAttempt, m *simNode, k *simMultiKey) {
 		return
 	}
 	r := bucket.Request{Key: k.name, Limit: k.limit, Cost: 1, ID: t.check.id, Durability: bucket.Sync}
-	items := []bucket.Item{{Partition: int(k.part), Request: &r}}
+	items := []store.Item{{Partition: int(k.part), Request: &r}}
 	if _, err := m.store.TakeFor(now, items, t.by); err != nil {
 		s.sendRedirect(t.at, m, k)
 		return

@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/store"
 	"github.com/noriahq/noria/cluster/core/internal/quorum"
 	"github.com/noriahq/noria/ring"
 )
@@ -16,8 +16,8 @@ type simNode struct {
 	id            ring.Member
 	boot          uint64
 	core          *Core
-	store         *bucket.Store
-	replicas      *bucket.Store
+	store         *store.Store
+	replicas      *store.Store
 	disk          *simDisk // nil without a journal
 	alive         bool
 	refuses       bool // dead, and refusing connections
@@ -160,8 +160,8 @@ func (s *sim) stopNode(n *simNode, refuses bool) {
 	s.updateFaults()
 }
 
-func simStore() *bucket.Store {
-	s, err := bucket.NewStore(bucket.StoreConfig{Partitions: simPartitions})
+func simStore() *store.Store {
+	s, err := store.NewStore(store.StoreConfig{Partitions: simPartitions})
 	if err != nil {
 		panic(err)
 	}

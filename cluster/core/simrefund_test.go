@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/store"
 )
 
 // Store.Give refunds tokens, so IDs and bug names call a refund a gift.
@@ -77,7 +78,7 @@ func (s *sim) decideRefund(n *simNode, r *request) (d bucket.Decision, ok bool) 
 // refundIgnoringLeases implements a planted bug.
 func (s *sim) refundIgnoringLeases(n *simNode, r *bucket.Request, part int) (int64, error) {
 	if !n.store.Held(part) {
-		return 0, bucket.ErrMoved
+		return 0, store.ErrMoved
 	}
 	now := s.clock(n)
 	st, ok := n.store.State(now, part, r.Key)
@@ -90,5 +91,5 @@ func (s *sim) refundIgnoringLeases(n *simNode, r *bucket.Request, part int) (int
 	}
 	token, _ := one.State(now, part, r.Key)
 	st.Lent, st.Debt = 0, max(st.Debt-r.Cost*token.Debt, 0)
-	return r.Cost, n.store.Replace(now, part, []bucket.State{st})
+	return r.Cost, n.store.Replace(now, part, []store.State{st})
 }

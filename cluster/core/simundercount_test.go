@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/store"
 )
 
 // maxUndercount returns how many consumed tokens (debt) a merge may lose. After a network
@@ -33,7 +34,7 @@ func TestUndercountAfterMerge(t *testing.T) {
 	quota, lost, other := bucket.Limit{Burst: 60}, &simReservation{id: "lost", cost: 3}, &simReservation{id: "other", cost: 2}
 	k := &simReservedKey{simKey: simKey{name: "k", limit: quota}, all: []*simReservation{lost, other}}
 	isolated, next := simStore(), simStore()
-	for b, at := range map[*simReservation]*bucket.Store{lost: isolated, other: next} {
+	for b, at := range map[*simReservation]*store.Store{lost: isolated, other: next} {
 		b.k, b.admitted = k, true
 		if _, err := at.Take(0, 0, &bucket.Request{Key: k.name, Limit: quota, Cost: b.cost, ID: b.id, Reserve: time.Minute}); err != nil {
 			t.Fatal(err)

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/store"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -73,9 +74,9 @@ func (p *Parcel) appendRecord(b []byte, limits *limitTable) []byte {
 		b = limits.appendState(b, &p.Changes[i].State)
 	}
 	b = binary.AppendUvarint(b, uint64(p.countIDs()))
-	p.eachID(func(r bucket.Remembered) { b = appendRequestID(b, &r) })
+	p.eachID(func(r store.Remembered) { b = appendRequestID(b, &r) })
 	b = binary.AppendUvarint(b, uint64(p.countReserved()))
-	p.eachReserved(func(r bucket.Reserved) { b = limits.appendReservation(b, &r) })
+	p.eachReserved(func(r store.Reserved) { b = limits.appendReservation(b, &r) })
 	return b
 }
 
@@ -96,7 +97,7 @@ func (r *reader) parcel(p *Parcel) {
 	p.Reserved = readList(r, 10, r.reserved)
 }
 
-func (l *limitTable) appendState(b []byte, s *bucket.State) []byte {
+func (l *limitTable) appendState(b []byte, s *store.State) []byte {
 	if s.HasHistory() {
 		b = appendHistory(appendExtendedText(b, s.Key), s)
 	} else {
@@ -110,7 +111,7 @@ func (l *limitTable) appendState(b []byte, s *bucket.State) []byte {
 	return l.appendLimit(b, &s.Limit)
 }
 
-func (r *reader) state(s *bucket.State) {
+func (r *reader) state(s *store.State) {
 	key, hasHistory := r.extendedText(bucket.MaxKey)
 	if hasHistory { // sliding window admissions or ban state
 		r.history(s)
@@ -159,7 +160,7 @@ const (
 	isUndone
 )
 
-func (l *limitTable) appendReservation(b []byte, r *bucket.Reserved) []byte {
+func (l *limitTable) appendReservation(b []byte, r *store.Reserved) []byte {
 	if r.Step != 0 {
 		b = binary.AppendUvarint(appendExtendedText(b, r.Key), r.Step)
 	} else {
@@ -184,7 +185,7 @@ func (l *limitTable) appendReservation(b []byte, r *bucket.Reserved) []byte {
 }
 
 // reserved decodes a reservation, cloning its strings because stores retain them.
-func (r *reader) reserved(b *bucket.Reserved) {
+func (r *reader) reserved(b *store.Reserved) {
 	key, hasStep := r.extendedText(bucket.MaxKey)
 	if hasStep { // the part of a sliding window that it was charged to
 		b.Step = r.uint()
@@ -200,7 +201,7 @@ func (r *reader) reserved(b *bucket.Reserved) {
 	b.Settled, b.Undone = ended&isSettled != 0, ended&isUndone != 0
 }
 
-func appendRequestID(b []byte, r *bucket.Remembered) []byte {
+func appendRequestID(b []byte, r *store.Remembered) []byte {
 	b = appendText(b, r.Key)
 	b = appendText(b, r.ID)
 	b = binary.AppendVarint(b, int64(r.Age))
@@ -215,7 +216,7 @@ func appendRequestID(b []byte, r *bucket.Remembered) []byte {
 	return appendText(b, d.Node)
 }
 
-func (r *reader) requestID(m *bucket.Remembered) {
+func (r *reader) requestID(m *store.Remembered) {
 	m.Key, m.ID, m.Age = strings.Clone(r.text(bucket.MaxKey)), strings.Clone(r.text(bucket.MaxID)), time.Duration(r.int())
 	d := &m.Decision
 	d.Allowed, d.Degraded, d.Source = r.bool(), r.bool(), bucket.Source(r.byte())

@@ -5,7 +5,7 @@ import (
 	"math"
 	"time"
 
-	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/store"
 )
 
 // This file encodes the optional fields of statefile.go, which stored data has from format 5 on.
@@ -26,7 +26,7 @@ func (r *reader) extendedText(most int) (s string, isExtended bool) {
 	return r.textOfLength(n&^extendedBit, most), n&extendedBit != 0
 }
 
-func appendHistory(b []byte, s *bucket.State) []byte {
+func appendHistory(b []byte, s *store.State) []byte {
 	b = appendText(b, s.Steps)
 	b = binary.AppendVarint(b, int64(s.Penalty.BannedFor))
 	b = binary.AppendVarint(b, int64(s.Penalty.StrikesFor))
@@ -34,8 +34,8 @@ func appendHistory(b []byte, s *bucket.State) []byte {
 	return binary.AppendUvarint(b, uint64(s.Penalty.Strikes))
 }
 
-func (r *reader) history(s *bucket.State) {
-	s.Steps = r.text(bucket.MaxStepBytes)
+func (r *reader) history(s *store.State) {
+	s.Steps = r.text(store.MaxStepBytes)
 	p := &s.Penalty
 	p.BannedFor, p.StrikesFor, p.ExemptFor = time.Duration(r.int()), time.Duration(r.int()), time.Duration(r.int())
 	p.Strikes = r.uintUpTo(math.MaxInt32)

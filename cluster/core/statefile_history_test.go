@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/store"
 )
 
 // historyMessage returns a message with the largest values in all optional fields.
@@ -15,13 +16,13 @@ func historyMessage() *Message {
 	key := strings.Repeat("k", bucket.MaxKey)
 	return &Message{Kind: Handoff, Parts: []Parcel{{
 		LostTerm: maxTerm,
-		States: []bucket.State{{
-			Key: key, Limit: l, Debt: l.Burst, Left: l.Per, Steps: strings.Repeat("s", bucket.MaxStepBytes),
-			Penalty: bucket.Penalty{
+		States: []store.State{{
+			Key: key, Limit: l, Debt: l.Burst, Left: l.Per, Steps: strings.Repeat("s", store.MaxStepBytes),
+			Penalty: store.Penalty{
 				BannedFor: bucket.MaxBan, StrikesFor: 2 * bucket.MaxBan, ExemptFor: bucket.MaxBan, Strikes: math.MaxInt32,
 			},
 		}},
-		Reserved: []bucket.Reserved{{
+		Reserved: []store.Reserved{{
 			Key: key, ID: "id", Limit: l, Cost: l.Burst, Round: math.MaxUint64, Left: time.Hour,
 			Least: l.Burst, Debt: l.Burst, Charged: l.Burst, Step: math.MaxUint64,
 		}},

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/store"
 )
 
 // The layout of stored data cannot gain a field, so some facts are special values of other fields.
@@ -51,7 +52,7 @@ func (r *reader) flags(p *Parcel) {
 
 // packState stores Waived in Left if there is no window, and Assumed in an unused LentFor. With
 // leased tokens, Assumed is omitted and counts as spent.
-func packState(s *bucket.State) (left, lentFor time.Duration) {
+func packState(s *store.State) (left, lentFor time.Duration) {
 	left, lentFor = s.Left, s.LentFor
 	if s.Limit.Window == bucket.None {
 		left = time.Duration(s.Waived)
@@ -62,7 +63,7 @@ func packState(s *bucket.State) (left, lentFor time.Duration) {
 	return left, lentFor
 }
 
-func unpackState(s *bucket.State) {
+func unpackState(s *store.State) {
 	if s.Limit.Window == bucket.None {
 		s.Waived, s.Left = int64(s.Left), 0
 	}
@@ -72,9 +73,9 @@ func unpackState(s *bucket.State) {
 }
 
 // packAllowed stores Gone as a denial, since only allowed requests are remembered.
-func packAllowed(r *bucket.Remembered) bool { return r.Decision.Allowed && !r.Gone }
+func packAllowed(r *store.Remembered) bool { return r.Decision.Allowed && !r.Gone }
 
-func unpackAllowed(r *bucket.Remembered) { r.Gone = !r.Decision.Allowed }
+func unpackAllowed(r *store.Remembered) { r.Gone = !r.Decision.Allowed }
 
 // unpack moves packed values to their own fields after decoding.
 func (m *Message) unpack() {
@@ -102,13 +103,13 @@ const descriptionMark = "\xfdcopy"
 
 // packedStates returns the States of p in state files. Only a parcel without buckets
 // carries its description.
-func (p *Parcel) packedStates() []bucket.State {
+func (p *Parcel) packedStates() []store.State {
 	if p.description == nil || p.Chunks > 0 {
 		return p.States
 	}
 	c := codec{b: []byte(descriptionMark)}
 	c.description(p.description)
-	return []bucket.State{{Key: string(c.b), Limit: bucket.Limit{Burst: bucket.MaxQuota}}}
+	return []store.State{{Key: string(c.b), Limit: bucket.Limit{Burst: bucket.MaxQuota}}}
 }
 
 // unpackDescription is the inverse of packedStates. An invalid description is unknown.

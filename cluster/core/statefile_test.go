@@ -11,6 +11,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/store"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -28,7 +29,7 @@ func TestEveryFieldSurvivesInStateFiles(t *testing.T) {
 		m.Kind = kind
 		if kind == Merge { // some fields share their bytes
 			m.Fleet, pl.IDs[0].Gone = 0, false
-			for _, s := range []*bucket.State{&pl.States[0], &pl.Changes[0].State} {
+			for _, s := range []*store.State{&pl.States[0], &pl.Changes[0].State} {
 				s.Lent, s.Limit.Window = 0, bucket.None
 			}
 		}

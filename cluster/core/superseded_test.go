@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/store"
 	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/core/internal/copies"
 	"github.com/noriahq/noria/ring"
@@ -164,18 +165,18 @@ func TestSlidingWindowsSumAfterSplitBrain(t *testing.T) {
 }
 
 func TestKeptReplicaHasRefunds(t *testing.T) {
-	owing := func(debt int64) bucket.State {
-		return bucket.State{Key: "k", Limit: bucket.Limit{Burst: 10}, Debt: debt}
+	owing := func(debt int64) store.State {
+		return store.State{Key: "k", Limit: bucket.Limit{Burst: 10}, Debt: debt}
 	}
 	for name, tt := range map[string]struct {
 		parcel Parcel
 		terms  Term // offset from the former holder's term
 		debt   int64
 	}{
-		"a refund overtakes the reply":       {Parcel{Changes: []bucket.Change{{State: owing(2), Replaces: true}}}, 1, 2},
-		"a reset overtakes the reply":        {Parcel{Changes: []bucket.Change{{State: owing(0), Replaces: true}}}, 1, 0},
-		"a full replica overtakes the reply": {Parcel{Round: 999, Chunks: 1, States: []bucket.State{owing(2)}}, 1, 2},
-		"the replica missed the last refund": {Parcel{Round: 999, Chunks: 1, States: []bucket.State{owing(9)}}, 0, 6},
+		"a refund overtakes the reply":       {Parcel{Changes: []store.Change{{State: owing(2), Replaces: true}}}, 1, 2},
+		"a reset overtakes the reply":        {Parcel{Changes: []store.Change{{State: owing(0), Replaces: true}}}, 1, 0},
+		"a full replica overtakes the reply": {Parcel{Round: 999, Chunks: 1, States: []store.State{owing(2)}}, 1, 2},
+		"the replica missed the last refund": {Parcel{Round: 999, Chunks: 1, States: []store.State{owing(9)}}, 0, 6},
 	} {
 		tc := newTestCluster(t, "a", "b", "c")
 		a := tc.cores["a"]

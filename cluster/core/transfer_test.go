@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/store"
 	"github.com/noriahq/noria/cluster/core/internal/copies"
 	"github.com/noriahq/noria/ring"
 )
@@ -16,7 +17,7 @@ import (
 func TestRetriedTransferReplacesAbandonedOne(t *testing.T) {
 	r := assemblies{}
 	add := func(round uint64, chunk int) *assembly {
-		return r.add(0, Run{}, &Parcel{Term: 1, Round: round, Chunk: chunk, Chunks: 3, States: []bucket.State{{Key: fmt.Sprint(round)}}})
+		return r.add(0, Run{}, &Parcel{Term: 1, Round: round, Chunk: chunk, Chunks: 3, States: []store.State{{Key: fmt.Sprint(round)}}})
 	}
 	for _, parcel := range [][2]int{{1, 0}, {2, 1}, {1, 2}, {2, 0}, {2, 0}} {
 		if add(uint64(parcel[0]), parcel[1]) != nil {
@@ -24,7 +25,7 @@ func TestRetriedTransferReplacesAbandonedOne(t *testing.T) {
 		}
 	}
 	c := add(2, 2)
-	if c == nil || !slices.Equal(c.parcel().States, slices.Repeat([]bucket.State{{Key: "2"}}, 3)) || len(r) > 0 {
+	if c == nil || !slices.Equal(c.parcel().States, slices.Repeat([]store.State{{Key: "2"}}, 3)) || len(r) > 0 {
 		t.Errorf("got %+v, and %d transfers remain", c, len(r))
 	}
 }
@@ -68,10 +69,10 @@ func TestRecognizeNeedsSameCopy(t *testing.T) {
 
 // Changes for a partial replica carry one record of lineage, in any version and view.
 func TestChangesKeepTheirLineage(t *testing.T) {
-	n, store := newTestCluster(t, "a").cores["a"], simStore()
-	_ = store.Branch(0, 0, 77)
+	n, buckets := newTestCluster(t, "a").cores["a"], simStore()
+	_ = buckets.Branch(0, 0, 77)
 	n.parts[0].state = absent
-	pl := Parcel{Term: n.parts[0].term, States: []bucket.State{store.Lineage(0).Branch()}}
+	pl := Parcel{Term: n.parts[0].term, States: []store.State{buckets.Lineage(0).Branch()}}
 	msg, err := readMessage((&Message{Kind: Replicate, Parts: []Parcel{pl}}).Append(nil))
 	if err != nil || !slices.Equal(msg.Parts[0].States, pl.States) || n.replicas.lacksLineage(msg) {
 		t.Errorf("got %+v, %v", msg, err)

@@ -2,16 +2,17 @@ package core
 
 import (
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/store"
 )
 
-// A lost partition's spend is marked as unknown: see bucket.Store.SetUnknown. Returning copies are
+// A lost partition's spend is marked as unknown: see store.Store.SetUnknown. Returning copies are
 // added, and the first that is full and recent enough clears the mark.
 
 // updateRecovery tells the store which lost buckets may return: those lost while a holder was silent.
 // Without a journal, no others can.
 func updateRecovery(n *Core, now bucket.Instant) {
 	since, isSilent := n.roster.Silence(now, sharesView(n.order, n.epoch))
-	bucket.SetRecovery(n.Store, bucket.Recovery{MayReturn: isSilent, Since: since, WritesOff: n.Journal == nil})
+	store.SetRecovery(n.Store, store.Recovery{MayReturn: isSilent, Since: since, WritesOff: n.Journal == nil})
 }
 
 // startCold marks p as lost at now.
@@ -19,7 +20,7 @@ func (n *Core) startCold(now bucket.Instant, p int) {
 	q := &n.parts[p]
 	// A Loss is the version of the missing buckets; its Round is a sequence number.
 	lost := q.floor.get().highest().Later(versionAt(max(q.term, 1), 0))
-	_ = n.Store.SetUnknown(now, p, bucket.Loss{Term: uint64(lost.Term), Round: lost.Seq}) // on failure, it only marks a cold start
+	_ = n.Store.SetUnknown(now, p, store.Loss{Term: uint64(lost.Term), Round: lost.Seq}) // on failure, it only marks a cold start
 }
 
 // setKnown gives up on the lost buckets of p, which this node holds.

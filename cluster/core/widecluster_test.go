@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/store"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -26,9 +27,9 @@ func newWideCluster(t testing.TB, partitions int, ids ...ring.Member) *wideClust
 	wc := &wideCluster{t: t, partitions: partitions, now: 1}
 	for _, id := range ids {
 		config := Config{Self: id, Boot: 1, Founder: true, Encodes: true, Partitions: partitions}
-		for _, store := range []**bucket.Store{&config.Store, &config.Replicas} {
+		for _, buckets := range []**store.Store{&config.Store, &config.Replicas} {
 			var err error
-			if *store, err = bucket.NewStore(bucket.StoreConfig{Partitions: partitions}); err != nil {
+			if *buckets, err = store.NewStore(store.StoreConfig{Partitions: partitions}); err != nil {
 				t.Fatal(err)
 			}
 		}

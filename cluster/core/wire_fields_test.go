@@ -12,7 +12,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/store"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -86,7 +86,7 @@ func fill[T any](t testing.TB, of *T) *T {
 }
 
 func fullMessage(t testing.TB) *Message {
-	pl := Parcel{Partition: 7, Changes: []bucket.Change{{Partition: 7}}, attempt: 3, fillSeq: 4, baseSeq: 6}
+	pl := Parcel{Partition: 7, Changes: []store.Change{{Partition: 7}}, attempt: 3, fillSeq: 4, baseSeq: 6}
 	pl.description, pl.ancestors = fill(t, new(description)), []version{versionAt(8, 9)}
 	return fill(t, &Message{isEvacuation: true, resigns: true, Parts: []Parcel{pl}})
 }

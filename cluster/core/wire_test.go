@@ -10,6 +10,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/store"
 	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/ring"
 )
@@ -33,21 +34,21 @@ func drawPartitions(t *rapid.T, name string) []ring.Partition {
 
 func drawTerm(t *rapid.T) Term { return Term(rapid.Uint64Range(0, maxTerm).Draw(t, "term")) }
 
-func drawState(t *rapid.T) bucket.State {
+func drawState(t *rapid.T) store.State {
 	limits := []bucket.Limit{
 		{Tokens: 10, Per: time.Second, Burst: 20},
 		{Burst: 60},
 		{Burst: 3, Per: time.Hour, Window: bucket.Sliding, Ban: bucket.Ban{First: time.Minute, Max: bucket.MaxBan}},
 		{Tokens: 1, Per: time.Hour, Burst: 5, Queue: 7, Zone: "Europe/Berlin", Window: 1},
 	}
-	s := bucket.State{
+	s := store.State{
 		Key: drawText(bucket.MaxKey).Draw(t, "key"), Limit: rapid.SampledFrom(limits).Draw(t, "limit"), Debt: rapid.Int64().Draw(t, "debt"),
 	}
 	if rapid.Bool().Draw(t, "has steps") {
-		s.Steps = drawText(bucket.MaxStepBytes).Draw(t, "steps")
+		s.Steps = drawText(store.MaxStepBytes).Draw(t, "steps")
 	}
 	if rapid.Bool().Draw(t, "has a penalty") {
-		s.Penalty = rapid.Make[bucket.Penalty]().Draw(t, "penalty")
+		s.Penalty = rapid.Make[store.Penalty]().Draw(t, "penalty")
 		s.Penalty.Strikes = rapid.IntRange(0, 100).Draw(t, "strikes")
 	}
 	if s.Limit.Window == bucket.None {
@@ -58,8 +59,8 @@ func drawState(t *rapid.T) bucket.State {
 	return s
 }
 
-func drawReserved(t *rapid.T) bucket.Reserved {
-	return bucket.Reserved{
+func drawReserved(t *rapid.T) store.Reserved {
+	return store.Reserved{
 		Key: drawText(bucket.MaxKey).Draw(t, "key"), ID: drawText(bucket.MaxID).Draw(t, "id"), Limit: drawState(t).Limit,
 		Cost: rapid.Int64().Draw(t, "cost"), Round: rapid.Uint64().Draw(t, "round"), Left: time.Duration(rapid.Int64().Draw(t, "left")),
 		Least: rapid.Int64().Draw(t, "least"), Debt: rapid.Int64().Draw(t, "debt"),
@@ -76,13 +77,13 @@ func drawParcel(t *rapid.T) Parcel {
 	}
 	p.LostTerm = drawTerm(t)
 	p.States = rapid.SliceOfN(rapid.Custom(drawState), 0, 4).Draw(t, "states")
-	p.Changes = rapid.SliceOfN(rapid.Custom(func(t *rapid.T) bucket.Change {
-		return bucket.Change{Partition: int(p.Partition), State: drawState(t), Replaces: rapid.Bool().Draw(t, "replaces")}
+	p.Changes = rapid.SliceOfN(rapid.Custom(func(t *rapid.T) store.Change {
+		return store.Change{Partition: int(p.Partition), State: drawState(t), Replaces: rapid.Bool().Draw(t, "replaces")}
 	}), 0, 4).Draw(t, "changes")
 	p.Reserved = rapid.SliceOfN(rapid.Custom(drawReserved), 0, 4).Draw(t, "reserved")
-	p.IDs = rapid.SliceOfN(rapid.Custom(func(t *rapid.T) bucket.Remembered {
+	p.IDs = rapid.SliceOfN(rapid.Custom(func(t *rapid.T) store.Remembered {
 		allowed := rapid.Bool().Draw(t, "allowed")
-		return bucket.Remembered{
+		return store.Remembered{
 			Gone: !allowed,
 			Key:  drawText(bucket.MaxKey).Draw(t, "key"), ID: drawText(bucket.MaxID).Draw(t, "id"),
 			Age: time.Duration(rapid.Int64().Draw(t, "age")),
@@ -181,17 +182,17 @@ func TestReadRejectsInvalidEncoding(t *testing.T) {
 func FuzzReadMessage(f *testing.F) {
 	f.Add((&Message{Kind: Claim, Boot: 3, Wanted: []ring.Partition{1, 2, 90}, Missed: []Run{{ID: "a", Boot: 1}}}).Append(nil))
 	f.Add((&Message{Kind: Handoff, Parts: []Parcel{{
-		Partition: 4, Term: 2, Round: 7, Chunks: 1, States: []bucket.State{{Key: "k", Limit: bucket.Limit{Burst: 5}, Debt: 3}},
-		IDs: []bucket.Remembered{{Key: "k", ID: "i"}},
+		Partition: 4, Term: 2, Round: 7, Chunks: 1, States: []store.State{{Key: "k", Limit: bucket.Limit{Burst: 5}, Debt: 3}},
+		IDs: []store.Remembered{{Key: "k", ID: "i"}},
 	}}}).Append(nil))
 	f.Add(fullMessage(f).Append(nil))
 	f.Add(historyMessage().Append(nil))
-	slot := bucket.Reserved{
+	slot := store.Reserved{
 		Key: "k", ID: "i", Limit: bucket.Limit{Burst: 5, Window: bucket.Concurrency}, Cost: 2, Round: 1, Left: time.Second,
 	}
 	f.Add((&Message{Kind: Replicate, Parts: []Parcel{{
-		Changes:  []bucket.Change{{State: bucket.State{Key: "k", Limit: slot.Limit}, Reserved: []bucket.Reserved{slot}}},
-		Reserved: []bucket.Reserved{slot},
+		Changes:  []store.Change{{State: store.State{Key: "k", Limit: slot.Limit}, Reserved: []store.Reserved{slot}}},
+		Reserved: []store.Reserved{slot},
 	}}}).Append(nil))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		m, err := readMessage(b)

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/store"
 	"github.com/noriahq/noria/bucket/testtier"
 )
 
@@ -26,7 +27,7 @@ func TestMemoryBetweenCollections(t *testing.T) {
 	testtier.Slow(t)
 	const keys = 600_000
 	defer debug.SetGCPercent(debug.SetGCPercent(100))
-	s, err := bucket.NewStore(bucket.StoreConfig{Partitions: Ring})
+	s, err := store.NewStore(store.StoreConfig{Partitions: Ring})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/store"
 	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/cluster/cost"
 	"github.com/noriahq/noria/ring"
@@ -17,8 +18,8 @@ func TestCoreMessageBytes(t *testing.T) {
 	size := func(m interface{ Append([]byte) []byte }) int { return len(m.Append(nil)) }
 	heartbeat := size(&core.Message{Kind: core.Beat, Boot: boot, Epoch: epoch})
 	const many = 100
-	state := func(i int) bucket.State {
-		return bucket.State{Key: key, Debt: int64(i%100+1) * 1e9, Left: 0, Limit: limit}
+	state := func(i int) store.State {
+		return store.State{Key: key, Debt: int64(i%100+1) * 1e9, Left: 0, Limit: limit}
 	}
 	one := func(states, changes int) int {
 		p := core.Parcel{Partition: 9000, Term: 3, Chunks: 1, Round: 100_000}
@@ -26,7 +27,7 @@ func TestCoreMessageBytes(t *testing.T) {
 			p.States = append(p.States, state(i))
 		}
 		for i := range changes {
-			p.Changes = append(p.Changes, bucket.Change{Partition: 9000, Replaces: true, State: state(i)})
+			p.Changes = append(p.Changes, store.Change{Partition: 9000, Replaces: true, State: state(i)})
 		}
 		return size(&core.Message{Kind: core.Replicate, Boot: boot, Epoch: epoch, Round: 100_000, Parts: []core.Parcel{p}})
 	}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/store"
 	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/ring"
 )
@@ -17,7 +18,7 @@ import (
 
 // A storeHolder lends from a real store, with instant replication.
 type storeHolder struct {
-	store         *bucket.Store
+	store         *store.Store
 	now           bucket.Instant
 	serial        uint64
 	requests      int // renewals and checks that reached the holder
@@ -30,7 +31,7 @@ func (h *storeHolder) NextSerial() uint64        { h.serial++; return h.serial }
 
 func (h *storeHolder) Lend(_ context.Context, r Renewal) (Loan, error) {
 	h.requests++
-	ln := bucket.Lending{To: "a", Serial: r.Serial, Rest: r.Rest, Back: r.Back, For: core.LeaseFor}
+	ln := store.Lending{To: "a", Serial: r.Serial, Rest: r.Rest, Back: r.Back, For: core.LeaseFor}
 	d, err := h.store.Lend(h.now, 0, &r.Request, &ln)
 	h.store.Lent(0, r.Request.Key, &ln)
 	if h.dropResponses {
@@ -46,25 +47,25 @@ type storeFixture struct {
 	b              *Borrower
 	r              bucket.Request
 	checks, leased int
-	ideal          *bucket.Store // reference store: same checks, no leases
+	ideal          *store.Store // reference store: same checks, no leases
 }
 
 // newStoreFixture half drains the bucket, so that refill cannot hide lost tokens.
 func newStoreFixture(t *testing.T, limit string, cost int64) *storeFixture {
 	t.Helper()
 	l, err := bucket.ParseLimit(limit)
-	store, storeErr := bucket.NewStore(bucket.StoreConfig{Partitions: 1})
-	ideal, idealErr := bucket.NewStore(bucket.StoreConfig{Partitions: 1})
+	buckets, storeErr := store.NewStore(store.StoreConfig{Partitions: 1})
+	ideal, idealErr := store.NewStore(store.StoreConfig{Partitions: 1})
 	if err := errors.Join(err, storeErr, idealErr); err != nil {
 		t.Fatal(err)
 	}
-	h := &storeHolder{store: store, now: bucket.Instant(time.Minute)}
+	h := &storeHolder{store: buckets, now: bucket.Instant(time.Minute)}
 	c := &storeFixture{storeHolder: h, t: t, b: New(h, 0, nil), r: bucket.Request{Key: "k", Limit: l, Cost: cost}, ideal: ideal}
 	c.takeFromBoth(bucket.Request{Key: "k", Limit: l, Cost: l.Burst / 2})
 	return c
 }
 
-func (c *storeFixture) take(s *bucket.Store, r bucket.Request) bucket.Decision {
+func (c *storeFixture) take(s *store.Store, r bucket.Request) bucket.Decision {
 	c.t.Helper()
 	d, err := s.Take(c.now, 0, &r)
 	if err != nil || !d.Allowed {

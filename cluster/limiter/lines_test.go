@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/store"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/limiter"
 )
@@ -19,14 +20,14 @@ import (
 
 // A counter is a single local bucket.
 type counter struct {
-	store *bucket.Store
+	store *store.Store
 	limit bucket.Limit
 	from  time.Time
 }
 
 func newCounter(t *testing.T, limit string) *counter {
 	t.Helper()
-	store, err := bucket.NewStore(bucket.StoreConfig{Partitions: 1})
+	store, err := store.NewStore(store.StoreConfig{Partitions: 1})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -19,7 +19,7 @@ type Reservation struct {
 }
 
 // Reserve holds n tokens for Config.Keep, unless its Decision is a denial. Call Settle or Cancel
-// within that time. Expired tokens count as spent, though both still work for bucket.SettleGrace.
+// within that time. Expired tokens count as spent, though both still work for store.SettleGrace.
 // An expired concurrency slot is freed. The limit must not have a queue.
 func (l *Limiter) Reserve(ctx context.Context, key string, n int64) (*Reservation, error) {
 	return l.ReserveOnce(ctx, key, rand.Text(), n)

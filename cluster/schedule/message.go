@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/bucket/limit"
 	"github.com/noriahq/noria/cluster/internal/tagged"
 	"github.com/noriahq/noria/cluster/schedule/internal/order"
 )
@@ -232,7 +231,7 @@ func (c *codec) demand(d *order.Demand) {
 	codeNumbers(c, &d.Reserve)
 	codeNumbers(c, &d.MaxDelay)
 	codeNumbers(c, &d.OnLost)
-	durability, coldStart := limit.WireNumbers(d.Durability, d.ColdStart)
+	durability, coldStart := bucket.WireNumbers(d.Durability, d.ColdStart)
 	codeNumbers(c, &durability)
 	codeNumbers(c, &coldStart)
 	if c.isReading {

@@ -13,10 +13,10 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/noriahq/noria/cluster/clock"
-
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/store"
 	"github.com/noriahq/noria/bucket/testtier"
+	"github.com/noriahq/noria/cluster/clock"
 	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/cluster/internal/disk/disktest"
 	"github.com/noriahq/noria/cluster/internal/peers"
@@ -245,8 +245,8 @@ func must[T any](v T, err error) T {
 func loadHolder(t *testing.T, dir *snapshot.Dir, syncAlways bool) *holder {
 	n := &holder{t: t, began: time.Now(), dir: dir, journal: persist.NewJournal(dir, syncAlways)}
 	log, boot := slog.New(slog.DiscardHandler), uint64(n.began.UnixMilli())
-	newStore := func() *bucket.Store {
-		return must(bucket.NewStore(bucket.StoreConfig{Partitions: partitions, Epoch: n.began}))
+	newStore := func() *store.Store {
+		return must(store.NewStore(store.StoreConfig{Partitions: partitions, Epoch: n.began}))
 	}
 	n.core = must(core.New(core.Config{
 		Self: "a", Boot: boot, Partitions: partitions, Founder: true, Epoch: n.began, Journal: n.journal.Record,

@@ -8,13 +8,14 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/store"
 )
 
 // A HotKey is a key with many checks.
 type HotKey struct {
 	Key string `json:"key"`
 
-	// Rate is the approximate recent checks per second at this node, from bucket.Store's sketch and
+	// Rate is the approximate recent checks per second at this node, from store.Store's sketch and
 	// a 1-in-64 sample of leases and cached denials.
 	Rate float64 `json:"rate"`
 
@@ -48,7 +49,7 @@ const (
 // cached denials. The last two are sampled through existing counters. A key may inherit an evicted
 // key's count, so rates use the deltas, which are exact. It is safe for concurrent use.
 type HotKeys struct {
-	leased, denied *bucket.Top
+	leased, denied *store.Top
 
 	mu      sync.Mutex
 	updated bucket.Instant      // guarded by mu
@@ -64,7 +65,7 @@ type keyRate struct {
 
 // NewHotKeys returns an empty HotKeys.
 func NewHotKeys() *HotKeys {
-	return &HotKeys{leased: bucket.NewTop(), denied: bucket.NewTop(), keys: map[string]*keyRate{}}
+	return &HotKeys{leased: store.NewTop(), denied: store.NewTop(), keys: map[string]*keyRate{}}
 }
 
 // AddLeased counts SampleEvery checks of key that leases allowed.
@@ -74,7 +75,7 @@ func (t *HotKeys) AddLeased(key string) { t.leased.Add(key, SampleEvery) }
 func (t *HotKeys) AddDenied(key string) { t.denied.Add(key, SampleEvery) }
 
 // Update recomputes the rates, at most once per second. held is this node's store.
-func (t *HotKeys) Update(now bucket.Instant, held *bucket.Store) {
+func (t *HotKeys) Update(now bucket.Instant, held *store.Store) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	past := now.Sub(t.updated)
@@ -87,11 +88,11 @@ func (t *HotKeys) Update(now bucket.Instant, held *bucket.Store) {
 	}
 	fade := math.Exp(-float64(past) / float64(smoothTime))
 	grown := map[*keyRate]*[sources]uint64{}
-	for source, list := range [sources][]bucket.Hot{held.Top(maxHotKeys), t.leased.List(maxHotKeys), t.denied.List(maxHotKeys)} {
+	for source, list := range [sources][]store.Hot{held.Top(maxHotKeys), t.leased.List(maxHotKeys), t.denied.List(maxHotKeys)} {
 		for _, h := range list {
 			k := t.keys[h.Key]
 			if k == nil {
-				if len(t.keys) >= maxHotKeys || bucket.IsBookkeeping(h.Key) {
+				if len(t.keys) >= maxHotKeys || store.IsBookkeeping(h.Key) {
 					continue
 				}
 				k = &keyRate{}

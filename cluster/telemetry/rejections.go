@@ -5,7 +5,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/store"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -69,7 +69,7 @@ func isSameReason(a, b string) bool {
 }
 
 // Refusals returns up to limit rejections that match a sender or key pattern, newest first.
-func (t *Traffic) Refusals(senders []Who, patterns []bucket.Pattern, limit int) []Refusal {
+func (t *Traffic) Refusals(senders []Who, patterns []store.Pattern, limit int) []Refusal {
 	var found []Refusal
 	keepNewest := func() {
 		slices.SortStableFunc(found, func(a, b Refusal) int { return b.At.Compare(a.At) })
@@ -77,7 +77,7 @@ func (t *Traffic) Refusals(senders []Who, patterns []bucket.Pattern, limit int) 
 	}
 	visit := func(kept []Refusal) {
 		for _, r := range slices.Backward(kept) {
-			if slices.Contains(senders, r.Who) || slices.ContainsFunc(patterns, func(p bucket.Pattern) bool { return p.Matches(r.Key) }) {
+			if slices.Contains(senders, r.Who) || slices.ContainsFunc(patterns, func(p store.Pattern) bool { return p.Matches(r.Key) }) {
 				found = append(found, r)
 			}
 		}

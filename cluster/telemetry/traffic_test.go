@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/store"
 	"github.com/noriahq/noria/cluster/telemetry"
 )
 
@@ -33,7 +34,7 @@ func TestFloodsEvictNoOtherRejections(t *testing.T) {
 	if kept := traffic.Refusals([]telemetry.Who{bob}, nil, 10); len(kept) != 5 || kept[0].Key != "1:b29999" {
 		t.Errorf("bob has %+v, want the last 5", kept)
 	}
-	if kept := len(traffic.Refusals(nil, []bucket.Pattern{{Prefix: "1:c"}}, 30_000)); kept < 4096 || kept > 2*4096 {
+	if kept := len(traffic.Refusals(nil, []store.Pattern{{Prefix: "1:c"}}, 30_000)); kept < 4096 || kept > 2*4096 {
 		t.Errorf("the rejections of %d addresses are kept, want 4,096 to 8,192", kept)
 	}
 }

@@ -95,7 +95,7 @@ func TestPlantedViolations(t *testing.T) {
 		{"cluster/a.go", reading("os", "os.ReadFile"), ""},
 		{"cmd/noria/a.go", reading("os", "os.Args"), ""},
 		{"bucket/a_test.go", importing(own + "ring"), ""},
-		{"bucket/testdata/a.go", importing(own + "ring"), ""},
+		{"bucket/store/testdata/a.go", importing(own + "ring"), ""},
 		{
 			"bucket/tagged.go", "//go:build planted\n\n" + importing(own+"ring"),
 			"bucket/tagged.go:4: import of ring: bucket may import nothing of this module",

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/store"
 	"github.com/noriahq/noria/e2e/oracle"
 )
 
@@ -91,7 +91,7 @@ func (h *History) awaitsCopies(key int32, s oracle.Span) bool {
 		return false
 	}
 	for i, f := range h.Faults {
-		isAwaited := h.Plan.State || h.isDuring(f, s) || !isKill(f.Kind) && s.From <= f.Began+h.Plan.Detection+bucket.RecoveryWait
+		isAwaited := h.Plan.State || h.isDuring(f, s) || !isKill(f.Kind) && s.From <= f.Began+h.Plan.Detection+store.RecoveryWait
 		if f.isLoss() && !isDiskFault(f.Kind) && s.To >= f.Began && isAwaited && h.mayLoseBothCopies(i, h.plannedKey(key)) {
 			return true
 		}

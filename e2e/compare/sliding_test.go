@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/store"
 )
 
 var slidingKeys = flag.Int("sliding-keys", 1_000_000, "number of keys in BenchmarkSlidingMemory")
@@ -52,8 +53,8 @@ func slidingRequest(key int, cost int64) (int, *bucket.Request) {
 	return int(crc32.ChecksumIEEE([]byte(r.Key)) % slidingPartitions), r
 }
 
-func newSlidingStore(b *testing.B) *bucket.Store {
-	s, err := bucket.NewStore(bucket.StoreConfig{Partitions: slidingPartitions})
+func newSlidingStore(b *testing.B) *store.Store {
+	s, err := store.NewStore(store.StoreConfig{Partitions: slidingPartitions})
 	if err != nil {
 		b.Fatal(err)
 	}
@@ -61,10 +62,10 @@ func newSlidingStore(b *testing.B) *bucket.Store {
 }
 
 // fillSliding returns a store that has admitted all requests. Its changes go to replica.
-func fillSliding(b *testing.B, replica *bucket.Store) *bucket.Store {
+func fillSliding(b *testing.B, replica *store.Store) *store.Store {
 	holder := newSlidingStore(b)
 	holder.Track(true)
-	var changes []bucket.Change
+	var changes []store.Change
 	transit := rand.New(rand.NewPCG(1, 1)) // uneven delays make a replica's times less compact
 	for request := range slidingRequests {
 		for key := range *slidingKeys {
@@ -79,7 +80,7 @@ func fillSliding(b *testing.B, replica *bucket.Store) *bucket.Store {
 			changes = holder.Changes(now, slidingBatch, changes[:0])
 			for i := range changes {
 				if err := replica.Follow(now+bucket.Instant(transit.Int64N(int64(time.Millisecond))),
-					changes[i].Partition, []bucket.State{changes[i].State}); err != nil {
+					changes[i].Partition, []store.State{changes[i].State}); err != nil {
 					b.Fatal(err)
 				}
 			}
@@ -91,7 +92,7 @@ func fillSliding(b *testing.B, replica *bucket.Store) *bucket.Store {
 func endsBatch(key int) bool { return (key+1)%slidingBatch == 0 || key+1 == *slidingKeys }
 
 // verifySliding fails unless s remembers every request.
-func verifySliding(b *testing.B, s *bucket.Store) {
+func verifySliding(b *testing.B, s *store.Store) {
 	for part := range slidingPartitions {
 		s.Hold(part)
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/store"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/transport/internal/capability"
 )
@@ -23,7 +24,7 @@ var update = flag.Bool("update", false, "rewrite the golden files")
 type fake struct {
 	capability.Limiter // nil
 
-	store *bucket.Store
+	store *store.Store
 	start time.Time
 
 	mu       sync.Mutex
@@ -35,7 +36,7 @@ type fake struct {
 
 func newFake(t testing.TB) *fake {
 	t.Helper()
-	store, err := bucket.NewStore(bucket.StoreConfig{Partitions: 1})
+	store, err := store.NewStore(store.StoreConfig{Partitions: 1})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -93,7 +94,7 @@ func (f *fake) CheckAll(ctx context.Context, rs []bucket.Request) (bucket.Decisi
 	if err := f.begin(rs...); err != nil {
 		return nil, err
 	}
-	items := make([]bucket.Item, len(rs))
+	items := make([]store.Item, len(rs))
 	for i := range rs {
 		items[i].Request = &rs[i]
 	}

@@ -17,7 +17,6 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/bucket/limit"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/transport"
 	"github.com/noriahq/noria/transport/bearer"
@@ -189,7 +188,7 @@ func (st *stream) checkOrPark(ctx context.Context, m *pb.StreamChecksRequest, we
 
 func (st *stream) isSync(m *pb.CheckRequest) bool {
 	c, _ := st.service.limits.readCheck(single, m) // checkAll reports the error
-	limit.ApplyDefaults(&c.req)
+	bucket.ApplyDefaults(&c.req)
 	return c.req.Durability == bucket.Sync
 }
 

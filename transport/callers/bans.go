@@ -8,6 +8,7 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/keyparts"
+	"github.com/noriahq/noria/bucket/store"
 )
 
 // A ban rejects all requests of a key for a time after it exceeds its limit. Strikes count its
@@ -95,7 +96,7 @@ func warnDroppedBan(r rule, current []tierAmount, s *step) {
 	}
 }
 
-func (u *LimitUsage) setPenalty(p bucket.Penalty, now time.Time) {
+func (u *LimitUsage) setPenalty(p store.Penalty, now time.Time) {
 	// A quota that never refills exempts for longer than the strikes last.
 	if u.Left <= 0 && u.Amount != unlimited && p.ExemptFor > p.BannedFor+time.Second && p.ExemptFor <= p.StrikesFor {
 		u.RejectedUntil = new(now.Add(p.ExemptFor).Round(time.Second))

@@ -8,8 +8,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/keyparts"
+	"github.com/noriahq/noria/bucket/store"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/ledger"
 	"github.com/noriahq/noria/cluster/telemetry"
@@ -82,8 +82,8 @@ type selection struct {
 }
 
 // pattern returns a pattern that matches the keys of s, and maybe others.
-func (s selection) pattern() bucket.Pattern {
-	p := bucket.Pattern{Prefix: s.rule.keyPrefix()}
+func (s selection) pattern() store.Pattern {
+	p := store.Pattern{Prefix: s.rule.keyPrefix()}
 	_, _, fixed, _ := keyparts.Cut(p.Prefix) // the prefix may have values after the name of the limit
 	for _, part := range s.parts {
 		if !strings.Contains(fixed, strconv.Itoa(len(part.Value))+":"+part.Value) {
@@ -109,7 +109,7 @@ func count(parts []keyparts.Part, p keyparts.Part) (n int) {
 }
 
 // patternsOf returns the distinct patterns, and each selection's index into them.
-func patternsOf(selections []selection) (patterns []bucket.Pattern, indexes []int) {
+func patternsOf(selections []selection) (patterns []store.Pattern, indexes []int) {
 	known := map[string]int{}
 	for _, s := range selections {
 		p := s.pattern()
@@ -125,7 +125,7 @@ func patternsOf(selections []selection) (patterns []bucket.Pattern, indexes []in
 // A row is a bucket. An empty Key marks a placeholder for an unused selection.
 type row struct {
 	selection
-	bucket.Match
+	store.Match
 	holder ring.Member
 }
 
@@ -143,7 +143,7 @@ func (v *clusterQuery) scan(ctx context.Context, selections []selection, l clust
 		searched coverage
 		all      []cluster.Findings
 	)
-	found := scanMatches{byPattern: make([]bucket.Matches, len(l.Patterns)), holders: map[string]ring.Member{}}
+	found := scanMatches{byPattern: make([]store.Matches, len(l.Patterns)), holders: map[string]ring.Member{}}
 	for attempts, isDue := 1, true; isDue; attempts++ {
 		var err error
 		if all, err = v.lookupAll(ctx, l); err != nil {
@@ -176,7 +176,7 @@ func (v *clusterQuery) scan(ctx context.Context, selections []selection, l clust
 
 // scanMatches merges the matches of all members, and of repeated scans.
 type scanMatches struct {
-	byPattern []bucket.Matches
+	byPattern []store.Matches
 	holders   map[string]ring.Member // by key
 }
 
@@ -192,14 +192,14 @@ func (s *scanMatches) add(all []cluster.Findings) {
 				}
 			}
 		}
-		slices.SortStableFunc(m.Keys, func(a, b bucket.Match) int { return strings.Compare(a.Key, b.Key) })
-		m.Keys = slices.CompactFunc(m.Keys, func(a, b bucket.Match) bool { return a.Key == b.Key })
+		slices.SortStableFunc(m.Keys, func(a, b store.Match) int { return strings.Compare(a.Key, b.Key) })
+		m.Keys = slices.CompactFunc(m.Keys, func(a, b store.Match) bool { return a.Key == b.Key })
 		m.Count = len(m.Keys) + omitted
 	}
 }
 
 // addRows adds m's top keys that belong to s. Deleting them from holders prevents duplicates.
-func (h *scanResult) addRows(s selection, m *bucket.Matches, most int, holders map[string]ring.Member) {
+func (h *scanResult) addRows(s selection, m *store.Matches, most int, holders map[string]ring.Member) {
 	m.Keep(most)
 	if m.Count > len(m.Keys) {
 		h.truncated[s.rule.name()] = max(h.truncated[s.rule.name()], m.Count)

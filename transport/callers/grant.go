@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/bucket/limit"
 	"github.com/noriahq/noria/bucket/money"
 	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/bucket/policy/strict"
@@ -16,7 +15,7 @@ import (
 
 // A grant adds to some callers' quota, by default until its current period ends. This file
 // validates a grant and computes its expiry before it is stored. An amount is a limit's value, such
-// as "quota 1000 per day", and a limit.Plan is its compiled form.
+// as "quota 1000 per day", and a bucket.Plan is its compiled form.
 
 func (p *planner) planGrant(ctx context.Context, c *Change, r rule, s *step) (err error) {
 	e := &s.entry
@@ -84,14 +83,14 @@ func (p *planner) periodEnds(amounts []tierAmount) (ends []time.Time) {
 		if !override.IsQuota(a.amount) {
 			continue
 		}
-		plan, err := limit.NewPlan(a.amount, p.now)
+		plan, err := bucket.NewPlan(a.amount, p.now)
 		if err != nil { // this node lacks the time zone
 			continue
 		}
 		var end time.Time
 		if a.amount.Window == bucket.Sliding {
 			end = p.now.Add(a.amount.Per).UTC()
-		} else if after := new(limit.Bucket).Take(0, plan, 1).ResetAfter; after != bucket.Never {
+		} else if after := new(bucket.Bucket).Take(0, plan, 1).ResetAfter; after != bucket.Never {
 			end = p.now.Add(after).UTC()
 		}
 		if !slices.ContainsFunc(ends, end.Equal) {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/keyparts"
+	"github.com/noriahq/noria/bucket/store"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/telemetry"
 	"github.com/noriahq/noria/ring"
@@ -31,7 +32,7 @@ func (v *clusterQuery) measure(ctx context.Context, rows []row, tier string) ([]
 	for i, r := range rows {
 		amount, u := describe(v.view, v.now, r.rule, r.parts, v.tierOf(r, tier))
 		isOpen := r.Key != "" || v.mayHaveMissed(amount)
-		usages[i] = withLevel(u, bucket.Level{Left: u.Size, Unknown: isOpen})
+		usages[i] = withLevel(u, store.Level{Left: u.Size, Unknown: isOpen})
 		if isOpen && amount.Burst > 0 { // deny and unlimited count nothing, so the last limit shows what was spent
 			r.Limit = amount
 			if r.Key == "" {
@@ -53,8 +54,8 @@ func (v *clusterQuery) measure(ctx context.Context, rows []row, tier string) ([]
 
 // readLevels returns the levels of rows by key, without those that no holder reports. It asks all
 // members for a row whose holder is unknown or has changed.
-func (v *clusterQuery) readLevels(ctx context.Context, rows []row) (map[string]bucket.Level, error) {
-	levels := map[string]bucket.Level{}
+func (v *clusterQuery) readLevels(ctx context.Context, rows []row) (map[string]store.Level, error) {
+	levels := map[string]store.Level{}
 	for attempts := 1; ; attempts++ {
 		all, err := v.lookup(ctx, func(m ring.Member) (l *cluster.Lookup) {
 			for _, r := range rows {
@@ -79,7 +80,7 @@ func (v *clusterQuery) readLevels(ctx context.Context, rows []row) (map[string]b
 	}
 }
 
-func withLevel(u LimitUsage, l bucket.Level) LimitUsage {
+func withLevel(u LimitUsage, l store.Level) LimitUsage {
 	u.Spent, u.Reserved, u.Left, u.SpendingUnknown = l.Spent, l.Reserved, min(l.Left, u.Size), l.Unknown
 	if u.Size > 0 && l.Full > 0 && l.Full != bucket.Never {
 		u.Resets = new(time.Now().Add(l.Full).Round(time.Second))

@@ -14,6 +14,7 @@ import (
 	"github.com/noriahq/noria/bucket/keyparts"
 	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/bucket/policy/strict"
+	"github.com/noriahq/noria/bucket/store"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/ring"
 	"github.com/noriahq/noria/transport/internal/apikey"
@@ -90,7 +91,7 @@ type reporter struct {
 type reportRow struct {
 	Key   string
 	Limit unique.Handle[bucket.Limit] // under which the key was last used
-	Level bucket.Level
+	Level store.Level
 	Ends  time.Time
 	name  string // lowercase part values, for search and sorting
 }
@@ -155,7 +156,7 @@ func (r *reporter) run(ctx context.Context, after *reportCursor) (*Export, error
 	return &Export{head: a, reporter: r, rows: rows}, nil
 }
 
-func (t *ReportTotal) add(l bucket.Level) {
+func (t *ReportTotal) add(l store.Level) {
 	t.Keys++
 	t.SpendingUnknown = t.SpendingUnknown || l.Unknown
 	t.Spent += min(l.Spent, math.MaxInt64-t.Spent)
@@ -241,14 +242,14 @@ func (r *reporter) measureBatch(ctx context.Context, batch []batchRow) error {
 		// deny and unlimited count nothing, so the last limit shows what was spent
 		if amount, _ := r.describe(k); amount.Burst > 0 && amount != k.Limit.Value() {
 			l := cmp.Or(lookups[k.holder], new(cluster.Lookup))
-			lookups[k.holder], changed[k.Key], l.Levels = l, k.reportRow, append(l.Levels, bucket.Match{Key: k.Key, Limit: amount})
+			lookups[k.holder], changed[k.Key], l.Levels = l, k.reportRow, append(l.Levels, store.Match{Key: k.Key, Limit: amount})
 		}
 	}
 	return r.measureAgain(ctx, lookups, changed)
 }
 
 func (r *reporter) rowOf(k batchRow) row {
-	return row{selection{r.rule, k.parts}, bucket.Match{Key: k.Key, Limit: k.Limit.Value()}, k.holder}
+	return row{selection{r.rule, k.parts}, store.Match{Key: k.Key, Limit: k.Limit.Value()}, k.holder}
 }
 
 // describe returns k's effective limit and its description, without Amount or usage.

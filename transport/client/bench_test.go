@@ -14,6 +14,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/store"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/transport/api"
 	"github.com/noriahq/noria/transport/client"
@@ -74,7 +75,7 @@ func byCallers(b *testing.B, check func() error) {
 }
 
 func benchNode(b *testing.B) string {
-	store, err := bucket.NewStore(bucket.StoreConfig{Partitions: 1})
+	store, err := store.NewStore(store.StoreConfig{Partitions: 1})
 	if err != nil {
 		b.Fatal(err)
 	}

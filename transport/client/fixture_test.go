@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc/test/bufconn"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/store"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/lease"
 	"github.com/noriahq/noria/transport"
@@ -25,7 +26,7 @@ import (
 // A fakeCluster's nodes share one store and serve the real API.
 type fakeCluster struct {
 	t     *testing.T
-	store *bucket.Store
+	store *store.Store
 	start time.Time
 	nodes map[string]*node
 	age   time.Duration // MaxConnAge of later nodes
@@ -49,7 +50,7 @@ type node struct {
 
 func newFakeCluster(t *testing.T, addrs ...string) *fakeCluster {
 	t.Helper()
-	store, err := bucket.NewStore(bucket.StoreConfig{Partitions: 1})
+	store, err := store.NewStore(store.StoreConfig{Partitions: 1})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -137,7 +138,7 @@ func (n *node) CheckAll(_ context.Context, rs []bucket.Request) (bucket.Decision
 	n.mu.Lock()
 	n.requests = append(n.requests, rs...)
 	n.mu.Unlock()
-	items := make([]bucket.Item, len(rs))
+	items := make([]store.Item, len(rs))
 	for i := range rs {
 		items[i].Request = &rs[i]
 	}

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/store"
 	"github.com/noriahq/noria/transport/api"
 	"github.com/noriahq/noria/transport/client"
 )
@@ -30,7 +31,7 @@ func (c pingCounter) Read(p []byte) (int, error) {
 }
 
 func TestChecksCauseNoPings(t *testing.T) {
-	store, err := bucket.NewStore(bucket.StoreConfig{Partitions: 1})
+	store, err := store.NewStore(store.StoreConfig{Partitions: 1})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/store"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/ring"
 )
@@ -29,7 +30,7 @@ type Node interface {
 	Reports(ctx context.Context, q func(ring.Member) cluster.Question) ([]cluster.Report, error)
 	Follow(back int) *cluster.Follower
 	Where(key string) (cluster.Place, error)
-	Levels(ctx context.Context, keys []bucket.Match) (map[string]bucket.Level, error)
+	Levels(ctx context.Context, keys []store.Match) (map[string]store.Level, error)
 	Check(ctx context.Context, req bucket.Request) (bucket.Decision, error)
 }
 

@@ -12,6 +12,7 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/keyparts"
+	"github.com/noriahq/noria/bucket/store"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/ring"
 	"github.com/noriahq/noria/transport"
@@ -148,7 +149,7 @@ func (c *Console) isUnknown(ctx context.Context, key string, reports []cluster.R
 			limit = own
 		}
 	}
-	levels, _ := c.config.Node.Levels(ctx, []bucket.Match{{Key: key, Limit: limit}}) // empty on error
+	levels, _ := c.config.Node.Levels(ctx, []store.Match{{Key: key, Limit: limit}}) // empty on error
 	level, ok := levels[key]
 	return !ok || level.Unknown
 }

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/bucket/limit"
+	"github.com/noriahq/noria/bucket/store"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
@@ -19,9 +19,9 @@ import (
 // buckets are lost, so local ones start empty (a cold start) to avoid granting tokens twice.
 type localLimiter struct {
 	base   time.Time
-	store  func() *bucket.Store // created on first use
-	isUsed atomic.Bool          // the store exists
-	swept  atomic.Int64         // the second of the last sweep
+	store  func() *store.Store // created on first use
+	isUsed atomic.Bool         // the store exists
+	swept  atomic.Int64        // the second of the last sweep
 	empty  sync.Once
 	isCold atomic.Bool // emptyAt was called
 }
@@ -33,9 +33,9 @@ const (
 
 func (l *localLimiter) init() {
 	l.base = time.Now()
-	l.store = sync.OnceValue(func() *bucket.Store {
+	l.store = sync.OnceValue(func() *store.Store {
 		l.isUsed.Store(true)
-		return must(bucket.NewStore(bucket.StoreConfig{Partitions: localPartitions, MaxKeys: localKeys, Epoch: l.base}))
+		return must(store.NewStore(store.StoreConfig{Partitions: localPartitions, MaxKeys: localKeys, Epoch: l.base}))
 	})
 }
 
@@ -75,7 +75,7 @@ func (l *localLimiter) checkAll(rs []bucket.Request) (bucket.Decisions, error) {
 		return nil, fmt.Errorf("%w: %d requests in one check, expected at most %d", bucket.ErrConflict, len(rs), protocol.MaxChecks)
 	}
 	ds := make(bucket.Decisions, len(rs))
-	var items []bucket.Item
+	var items []store.Item
 	for i, r := range rs {
 		if err := l.store().Check(&r); err != nil {
 			return nil, err
@@ -87,9 +87,9 @@ func (l *localLimiter) checkAll(rs []bucket.Request) (bucket.Decisions, error) {
 		}
 		switch {
 		case isLocal(&r):
-			items = append(items, bucket.Item{Partition: partitionOf(r.Key), Request: &r})
-		case r.OnLost != bucket.Allow && (r.Cost > 0 || limit.IsQuota(&r.Limit)):
-			ds[i] = bucket.Decision{Undecided: limit.IsQuota(&r.Limit), RetryAfter: time.Second}
+			items = append(items, store.Item{Partition: partitionOf(r.Key), Request: &r})
+		case r.OnLost != bucket.Allow && (r.Cost > 0 || bucket.IsQuota(&r.Limit)):
+			ds[i] = bucket.Decision{Undecided: bucket.IsQuota(&r.Limit), RetryAfter: time.Second}
 		}
 	}
 	if denied := bucket.Denial(rs); denied != nil {
@@ -112,7 +112,7 @@ func (l *localLimiter) checkAll(rs []bucket.Request) (bucket.Decisions, error) {
 
 // isLocal reports whether a local bucket decides r. It would grant a spent quota anew, which only PerProcess permits.
 func isLocal(r *bucket.Request) bool {
-	return r.OnLost == PerProcess || r.OnLost == Share && !limit.IsQuota(&r.Limit)
+	return r.OnLost == PerProcess || r.OnLost == Share && !bucket.IsQuota(&r.Limit)
 }
 
 // charge counts a request that was admitted elsewhere, even if the bucket lacks the tokens.
@@ -170,8 +170,8 @@ func (l *localLimiter) tokens(key string, limit bucket.Limit) (int64, bool) {
 
 // unspent returns a banned key's balance, which Level hides. s.Debt is its consumption in units,
 // the fractions of a token in which a compiled limit (Plan) counts.
-func unspent(s *bucket.State) int64 {
-	unit := must(limit.NewPlan(s.Limit, time.Time{})).Units(1) // the store has accepted the limit
+func unspent(s *store.State) int64 {
+	unit := must(bucket.NewPlan(s.Limit, time.Time{})).Units(1) // the store has accepted the limit
 	return max(s.Limit.Burst-(s.Debt+unit-1)/unit, 0)
 }
 

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/store"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/ring"
 	"github.com/noriahq/noria/transport"
@@ -133,12 +134,12 @@ func (a *activeRule) currentLimit(ctx context.Context, key string) (bucket.Limit
 	if a.Tier == nil || node == nil {
 		return a.limit, nil
 	}
-	lookup := &cluster.Lookup{Patterns: []bucket.Pattern{{Prefix: Key(a.Name, key)}}, Most: 2} // the second counts failed credentials
+	lookup := &cluster.Lookup{Patterns: []store.Pattern{{Prefix: Key(a.Name, key)}}, Most: 2} // the second counts failed credentials
 	all, err := node.Look(ctx, func(ring.Member) *cluster.Lookup { return lookup })
 	for _, f := range all {
 		err = errors.Join(err, f.Err)
 		for _, matches := range f.Matches {
-			if i := slices.IndexFunc(matches.Keys, func(m bucket.Match) bool { return m.Key == lookup.Patterns[0].Prefix }); i >= 0 {
+			if i := slices.IndexFunc(matches.Keys, func(m store.Match) bool { return m.Key == lookup.Patterns[0].Prefix }); i >= 0 {
 				return matches.Keys[i].Limit, nil
 			}
 		}

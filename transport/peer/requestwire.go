@@ -10,7 +10,6 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/bucket/limit"
 	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
 )
@@ -74,7 +73,7 @@ func appendCheck(b []byte, c *protocol.Check) []byte {
 	b = appendUint(b, 5, uint64(c.Request.Cost))
 	b = appendText(b, 6, c.Request.ID)
 	b = appendUint(b, 7, uint64(c.Request.OnLost))
-	durability, coldStart := limit.WireNumbers(c.Request.Durability, c.Request.ColdStart)
+	durability, coldStart := bucket.WireNumbers(c.Request.Durability, c.Request.ColdStart)
 	b = appendUint(b, 8, uint64(durability))
 	b = appendUint(b, 9, uint64(coldStart))
 	b = appendUint(b, 10, uint64(c.Request.Reserve))

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/store"
 	"github.com/noriahq/noria/transport/internal/capability"
 	"github.com/noriahq/noria/transport/internal/degraded"
 )
@@ -116,7 +117,7 @@ func (q *evaluation) check(ctx context.Context, l capability.Limiter, indexes []
 		it := &q.items[at]
 		rs[i] = it.request(it.cost)
 		if q.late && it.cost > 0 {
-			it.id = bucket.NewCostID()
+			it.id = store.NewCostID()
 			rs[i].ID = it.id
 		}
 	}

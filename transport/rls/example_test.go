@@ -8,6 +8,7 @@ import (
 	ratelimitpb "github.com/envoyproxy/go-control-plane/envoy/service/ratelimit/v3"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/store"
 	"github.com/noriahq/noria/transport/internal/capability"
 	"github.com/noriahq/noria/transport/rls"
 	"github.com/noriahq/noria/transport/rls/descriptors"
@@ -17,7 +18,7 @@ import (
 type localLimiter struct {
 	capability.Limiter // nil
 
-	buckets *bucket.Store
+	buckets *store.Store
 }
 
 func (s localLimiter) Check(_ context.Context, r bucket.Request) (bucket.Decision, error) {
@@ -27,7 +28,7 @@ func (s localLimiter) Check(_ context.Context, r bucket.Request) (bucket.Decisio
 }
 
 func (s localLimiter) CheckAll(_ context.Context, rs []bucket.Request) (bucket.Decisions, error) {
-	items := make([]bucket.Item, len(rs))
+	items := make([]store.Item, len(rs))
 	for i := range rs {
 		items[i].Request = &rs[i]
 	}
@@ -46,7 +47,9 @@ func (s localLimiter) GiveBack(_ context.Context, r bucket.Request) (bucket.Deci
 	return d, err
 }
 
-func (s localLimiter) Charge(_ context.Context, r bucket.Request) error { return s.buckets.Overdraw(0, 0, &r) }
+func (s localLimiter) Charge(_ context.Context, r bucket.Request) error {
+	return s.buckets.Overdraw(0, 0, &r)
+}
 
 // A service uses the files of Envoy's ratelimit service. In production its Limiter is a *cluster.Node.
 func Example() {
@@ -63,7 +66,7 @@ descriptors:
 		fmt.Println(err)
 		return
 	}
-	buckets, err := bucket.NewStore(bucket.StoreConfig{})
+	buckets, err := store.NewStore(store.StoreConfig{})
 	if err != nil {
 		fmt.Println(err)
 		return

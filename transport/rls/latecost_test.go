@@ -15,7 +15,7 @@ import (
 	ratelimitpb "github.com/envoyproxy/go-control-plane/envoy/service/ratelimit/v3"
 	"google.golang.org/grpc/metadata"
 
-	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/store"
 	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/transport/rls"
@@ -205,7 +205,7 @@ func TestLateCostSurvivesDisconnect(t *testing.T) {
 
 func TestConfigCostsIsDefaultTiming(t *testing.T) {
 	for when, want := range map[string]int{"": 0, "before": 3, "after": 0} {
-		buckets, err := bucket.NewStore(bucket.StoreConfig{})
+		buckets, err := store.NewStore(store.StoreConfig{})
 		if err != nil {
 			t.Fatal(err)
 		}

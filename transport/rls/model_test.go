@@ -11,6 +11,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/store"
 	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/transport/rls"
 )
@@ -58,7 +59,7 @@ func TestModel(t *testing.T) {
 			fmt.Fprintf(&text, "- {key: %s, shadow_mode: %v, rate_limit: {unit: year, requests_per_unit: %d}}\n",
 				name, name[0] == 's', m.limits[name])
 		}
-		buckets, err := bucket.NewStore(bucket.StoreConfig{})
+		buckets, err := store.NewStore(store.StoreConfig{})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -16,7 +16,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	reflectionpb "google.golang.org/grpc/reflection/grpc_reflection_v1"
 
-	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/store"
 	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/transport/rls"
@@ -132,7 +132,7 @@ func TestHeaderNames(t *testing.T) {
 		"RateLimit-Limit RateLimit-Remaining RateLimit-Reset":                  {Brief: true},
 		"": {Off: true},
 	} {
-		buckets, err := bucket.NewStore(bucket.StoreConfig{})
+		buckets, err := store.NewStore(store.StoreConfig{})
 		if err != nil {
 			t.Fatal(err)
 		}

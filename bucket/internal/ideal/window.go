@@ -11,7 +11,7 @@ type Window struct {
 	Taken      int64
 }
 
-// A Decision mirrors limit.Decision.
+// A Decision mirrors bucket.Decision.
 type Decision struct {
 	Allowed                bool
 	Remaining              int64

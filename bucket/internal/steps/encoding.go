@@ -5,7 +5,7 @@ import (
 	"errors"
 	"math"
 
-	"github.com/noriahq/noria/bucket/limit"
+	"github.com/noriahq/noria/bucket"
 )
 
 // A take is one charge to a sliding window, and a writer is the copy of the Log that recorded it. A
@@ -42,7 +42,7 @@ var ErrCorrupt = errors.New("corrupt steps of a sliding window")
 func (l *Log) Own() uint32 { return l.own }
 
 // Append appends the encoding of l to b.
-func (l *Log) Append(b []byte, origin limit.Instant) []byte {
+func (l *Log) Append(b []byte, origin bucket.Instant) []byte {
 	if l.IsEmpty() {
 		return b
 	}
@@ -90,7 +90,7 @@ func appendNumbers(b []byte, numbers ...int64) []byte {
 }
 
 // Decode undoes Append. The argument own is the result of Own, or 0 for the log of another copy.
-func Decode(data string, origin limit.Instant, own uint32) (Log, error) {
+func Decode(data string, origin bucket.Instant, own uint32) (Log, error) {
 	if data == "" {
 		return Log{}, nil
 	}
@@ -110,13 +110,13 @@ func Decode(data string, origin limit.Instant, own uint32) (Log, error) {
 	return l, nil
 }
 
-func (l *Log) readSteps(r *reader, origin limit.Instant) {
+func (l *Log) readSteps(r *reader, origin bucket.Instant) {
 	at, unit := r.time(), r.number(1, maxTime)
 	maxHead := 4*(maxTime/unit) + formFull
 	var last, latest TakeID // of the step before, and of its writer
 	for i := range l.steps {
 		s, head := &l.steps[i], r.number(0, maxHead)
-		at += limit.Instant(head / 4 * unit)
+		at += bucket.Instant(head / 4 * unit)
 		*s = step{first: last + 1, last: last + 1, at: origin + at, taken: 1}
 		switch head % 4 {
 		case formRun:
@@ -125,7 +125,7 @@ func (l *Log) readSteps(r *reader, origin limit.Instant) {
 		case formFull:
 			latest = l.writers[r.number(0, int64(len(l.writers))-1)].last
 			s.first = TakeID(latest.writer())<<32 | TakeID(r.number(1, math.MaxUint32))
-			s.last, s.taken = s.first+TakeID(r.number(0, math.MaxUint32)), r.number(1, limit.MaxDebt)
+			s.last, s.taken = s.first+TakeID(r.number(0, math.MaxUint32)), r.number(1, bucket.MaxDebt)
 			s.returned = r.number(0, s.taken-1)
 		}
 		r.require(head%4 <= formFull && at <= maxTime && s.first.number() != 0 && s.first <= s.last && s.last <= latest)
@@ -151,9 +151,9 @@ func (r *reader) number(least, most int64) int64 {
 	return int64(n)
 }
 
-func (r *reader) time() limit.Instant {
+func (r *reader) time() bucket.Instant {
 	zigzag := r.number(0, 2*maxTime)
-	return limit.Instant(zigzag>>1 ^ -(zigzag & 1))
+	return bucket.Instant(zigzag>>1 ^ -(zigzag & 1))
 }
 
 func (r *reader) id() (id uint32) {

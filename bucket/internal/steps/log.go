@@ -13,7 +13,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/noriahq/noria/bucket/limit"
+	"github.com/noriahq/noria/bucket"
 )
 
 const (
@@ -34,16 +34,16 @@ func (n TakeID) number() uint32 { return uint32(n) }
 // A step has consecutive takes of one writer, whose tokens return together.
 type step struct {
 	first, last     TakeID
-	at              limit.Instant // no take was later
-	taken, returned int64         // both only grow
+	at              bucket.Instant // no take was later
+	taken, returned int64          // both only grow
 }
 
 func (s *step) tokens() int64 { return s.taken - s.returned }
 
 // A writer is an entry of the version vector.
 type writer struct {
-	last TakeID        // its latest take that this copy has seen
-	at   limit.Instant // of that take's step
+	last TakeID         // its latest take that this copy has seen
+	at   bucket.Instant // of that take's step
 }
 
 // A Log has the takes of one key. The zero Log is empty.
@@ -59,13 +59,13 @@ func (l *Log) IsEmpty() bool { return len(l.writers) == 0 }
 // Tokens returns the tokens in the window.
 func (l *Log) Tokens() (sum int64) {
 	for i := range l.steps {
-		sum = limit.AddDebts(sum, l.steps[i].tokens())
+		sum = bucket.AddDebts(sum, l.steps[i].tokens())
 	}
 	return sum
 }
 
 // Oldest returns the time of the entry that expires first. l must not be empty.
-func (l *Log) Oldest() limit.Instant {
+func (l *Log) Oldest() bucket.Instant {
 	if len(l.steps) > 0 {
 		return l.steps[0].at
 	}
@@ -74,7 +74,7 @@ func (l *Log) Oldest() limit.Instant {
 
 // Freeing returns the time of the step whose expiry frees the given tokens, or all. It returns none
 // if l has no tokens.
-func (l *Log) Freeing(tokens int64, none limit.Instant) limit.Instant {
+func (l *Log) Freeing(tokens int64, none bucket.Instant) bucket.Instant {
 	for i := range l.steps {
 		tokens -= l.steps[i].tokens()
 		if tokens <= 0 || i == len(l.steps)-1 {
@@ -85,10 +85,10 @@ func (l *Log) Freeing(tokens int64, none limit.Instant) limit.Instant {
 }
 
 // Add records a take. Its time is rounded up by less than the resolution, so that a period has few steps.
-func (l *Log) Add(at limit.Instant, resolution time.Duration, tokens int64) {
+func (l *Log) Add(at bucket.Instant, resolution time.Duration, tokens int64) {
 	if len(l.steps) > 0 {
-		s, grid := &l.steps[len(l.steps)-1], limit.Instant(max(resolution, 1))
-		if at <= s.at && s.last == l.Latest() && s.last.number() < math.MaxUint32 && tokens <= limit.MaxDebt-s.taken {
+		s, grid := &l.steps[len(l.steps)-1], bucket.Instant(max(resolution, 1))
+		if at <= s.at && s.last == l.Latest() && s.last.number() < math.MaxUint32 && tokens <= bucket.MaxDebt-s.taken {
 			s.last, s.taken = l.nextID(s.at), s.taken+tokens
 			return
 		}
@@ -107,7 +107,7 @@ func (l *Log) Latest() TakeID {
 	return 0
 }
 
-func (l *Log) nextID(at limit.Instant) TakeID {
+func (l *Log) nextID(at bucket.Instant) TakeID {
 	if last := l.Latest(); last == 0 || last.number() == math.MaxUint32 {
 		l.own = max(rand.Uint32(), 1)
 		l.writers = append(l.writers, writer{last: TakeID(l.own) << 32, at: at})
@@ -168,7 +168,7 @@ func (l *Log) Clear(except map[TakeID]int64) {
 	var kept [maxSteps]int64
 	for take, tokens := range except {
 		if i := l.findStep(take); i >= 0 {
-			kept[i] = limit.AddDebts(kept[i], tokens)
+			kept[i] = bucket.AddDebts(kept[i], tokens)
 		}
 	}
 	for i := range l.steps {
@@ -182,7 +182,7 @@ func (l *Log) dropReturned() {
 }
 
 // Slide removes the takes up to start, and moves those after end to end.
-func (l *Log) Slide(start, end limit.Instant) {
+func (l *Log) Slide(start, end bucket.Instant) {
 	l.steps = slices.DeleteFunc(l.steps, func(s step) bool { return s.at <= start })
 	for i := range l.steps {
 		l.steps[i].at = min(l.steps[i].at, end)
@@ -237,6 +237,6 @@ func (l *Log) joinDownTo(n int) {
 		a, b := l.steps[best-1], l.steps[best]
 		name := l.nextID(b.at)
 		l.steps = slices.Replace(l.steps, best-1, best+1,
-			step{first: name, last: name, at: b.at, taken: limit.AddDebts(a.tokens(), b.tokens())})
+			step{first: name, last: name, at: b.at, taken: bucket.AddDebts(a.tokens(), b.tokens())})
 	}
 }

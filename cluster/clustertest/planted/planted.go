@@ -96,7 +96,7 @@ func bugs() map[string][]edit {
 
 		// Partial replicas.
 		"changes-lack-lineage": {{"replicate.go", "cutChanges(now, n.Store, all)", "OLD\nif BUG { lineage = nil }"}},
-		"parcels-lack-lineage": {{"parcel.go", "range chunkStates(now, p, store, allStates, n.sizes)", `range func() [][]bucket.State {
+		"parcels-lack-lineage": {{"parcel.go", "range chunkStates(now, p, store, allStates, n.sizes)", `range func() [][]store.State {
 		if BUG { return slices.Collect(chunkBySize(allStates, n.sizes.parcelEntries, stateSize)) }
 		return chunkStates(now, p, store, allStates, n.sizes)
 	}()`}},

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/bucket/limit"
+	"github.com/noriahq/noria/bucket/store"
 	"github.com/noriahq/noria/cluster/gossip"
 	"github.com/noriahq/noria/cluster/internal/peers"
 	"github.com/noriahq/noria/cluster/internal/timing"
@@ -23,7 +23,7 @@ import (
 type fixture struct {
 	Cache
 	t         *testing.T
-	store     *bucket.Store
+	store     *store.Store
 	directory *peers.Directory
 	holder    ring.Member
 	term      protocol.Term
@@ -42,7 +42,7 @@ func must[T any](value T, err error) T {
 }
 
 func newFixture(t *testing.T) *fixture {
-	f, began := &fixture{t: t, store: must(bucket.NewStore(bucket.StoreConfig{Partitions: 1})), holder: "b", term: 1}, time.Now()
+	f, began := &fixture{t: t, store: must(store.NewStore(store.StoreConfig{Partitions: 1})), holder: "b", term: 1}, time.Now()
 	now := func() bucket.Instant { return bucket.Instant(time.Since(began)) }
 	f.directory = must(peers.New(peers.Config{
 		Self: "b", Ring: ring.Params{Partitions: 64}, Now: now,
@@ -70,7 +70,7 @@ func (f *fixture) check(r bucket.Request, inFlight ...func()) bucket.Decision {
 }
 
 func request(text string) bucket.Request {
-	return bucket.Request{Key: "key", Limit: limit.MustParseLimit(text), Cost: 1}
+	return bucket.Request{Key: "key", Limit: bucket.MustParseLimit(text), Cost: 1}
 }
 
 // A cached denial is the decision that the holder would make, including its retry time. That is

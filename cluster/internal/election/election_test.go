@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/store"
 	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/cluster/gossip"
 	"github.com/noriahq/noria/cluster/internal/peers"
@@ -63,7 +64,7 @@ type candidate struct {
 }
 
 func newCandidate() *candidate {
-	store := func() *bucket.Store { return must(bucket.NewStore(bucket.StoreConfig{Partitions: 1})) }
+	store := func() *store.Store { return must(store.NewStore(store.StoreConfig{Partitions: 1})) }
 	state := must(core.New(core.Config{Self: "m", Boot: 'm', Gateway: true, Store: store(), Replicas: store(), Partitions: 1}))
 	c := &candidate{gossip: must(gossip.New(gossip.Config{ID: "m", Boot: 'm', PeerAddr: "127.0.0.1:1", Gateway: true, Candidate: true}))}
 	c.Election = New(Config{

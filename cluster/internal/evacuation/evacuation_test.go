@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/store"
 	"github.com/noriahq/noria/cluster/clock"
 	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/cluster/internal/crash"
@@ -29,8 +29,8 @@ func (p *recordingPeer) Ask(a *protocol.Ask) {
 
 func TestResignationFollowsWatermarksOfAllPartitions(t *testing.T) {
 	const partitions, large = 16384, 1 << 46
-	newStore := func() *bucket.Store {
-		s, err := bucket.NewStore(bucket.StoreConfig{Partitions: partitions})
+	newStore := func() *store.Store {
+		s, err := store.NewStore(store.StoreConfig{Partitions: partitions})
 		if err != nil {
 			t.Fatal(err)
 		}

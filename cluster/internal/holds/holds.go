@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/store"
 	"github.com/noriahq/noria/cluster/internal/peers"
 	"github.com/noriahq/noria/cluster/internal/timing"
 	"github.com/noriahq/noria/cluster/protocol"
@@ -31,9 +32,9 @@ type ID struct {
 }
 
 // Attempt returns the name under which a store records the taken tokens.
-func (id ID) Attempt() (a bucket.Attempt) {
+func (id ID) Attempt() (a store.Attempt) {
 	if id.Number != 0 {
-		a = bucket.Attempt{Asker: max(ring.Hash(string(id.From)), 1), Number: id.Number}
+		a = store.Attempt{Asker: max(ring.Hash(string(id.From)), 1), Number: id.Number}
 	}
 	return a
 }
@@ -68,8 +69,8 @@ type Config struct {
 		MayHaveImportedHolds(now bucket.Instant) bool
 	}
 	Store interface {
-		TakeFor(now bucket.Instant, items []bucket.Item, by bucket.Attempt) ([]bucket.Hold, error)
-		ImportedHolds(now bucket.Instant, partition int, key string) map[bucket.Attempt]int64
+		TakeFor(now bucket.Instant, items []store.Item, by store.Attempt) ([]store.Hold, error)
+		ImportedHolds(now bucket.Instant, partition int, key string) map[store.Attempt]int64
 	}
 	Peers interface {
 		View() *peers.View

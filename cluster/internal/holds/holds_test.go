@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/bucket/limit"
+	"github.com/noriahq/noria/bucket/store"
 	"github.com/noriahq/noria/cluster/gossip"
 	"github.com/noriahq/noria/cluster/internal/peers"
 	"github.com/noriahq/noria/cluster/internal/timing"
@@ -23,7 +23,7 @@ type node struct {
 	t       *testing.T
 	began   time.Time
 	limit   bucket.Limit
-	store   *bucket.Store
+	store   *store.Store
 	grants  *Grants
 	refunds *Refunds
 	tasks   sync.WaitGroup
@@ -39,7 +39,7 @@ func (silentPeer) Ask(a *protocol.Ask) { a.Done(protocol.ErrPeerLost) }
 
 func withNode(t *testing.T, text string, test func(*testing.T, *node)) {
 	synctest.Test(t, func(t *testing.T) {
-		store, storeErr := bucket.NewStore(bucket.StoreConfig{Partitions: 1})
+		store, storeErr := store.NewStore(store.StoreConfig{Partitions: 1})
 		directory, err := peers.New(peers.Config{})
 		if err = errors.Join(storeErr, err); err != nil {
 			t.Fatal(err)
@@ -47,7 +47,7 @@ func withNode(t *testing.T, text string, test func(*testing.T, *node)) {
 		directory.SetView(&peers.View{Members: []*peers.Member{
 			{Member: gossip.Member{ID: "a"}}, {Member: gossip.Member{ID: "b"}, Conn: silentPeer{}},
 		}})
-		n := &node{t: t, began: time.Now(), limit: limit.MustParseLimit(text), store: store, holder: "a"}
+		n := &node{t: t, began: time.Now(), limit: bucket.MustParseLimit(text), store: store, holder: "a"}
 		n.grants, n.refunds = New(Config{
 			Now: n.now, Routes: n, Store: store, Peers: directory, Tasks: n, SendRefund: n.sendRefund,
 			MinPause: time.Millisecond, MaxPause: 100 * time.Millisecond,
@@ -90,8 +90,8 @@ func (n *node) sendRefund(to ring.Member, r *Refund) func(context.Context) bool 
 	return func(context.Context) bool { return to != "b" }
 }
 
-func (n *node) items(cost int64) []bucket.Item {
-	return []bucket.Item{{Request: &bucket.Request{Key: "key", Limit: n.limit, Cost: cost}}}
+func (n *node) items(cost int64) []store.Item {
+	return []store.Item{{Request: &bucket.Request{Key: "key", Limit: n.limit, Cost: cost}}}
 }
 
 // hold begins a check that takes cost. The result ends it.
@@ -169,10 +169,10 @@ func TestLaterHolds(t *testing.T) {
 
 // A silent member may refund until its hold expires. A former member does not refund.
 func TestHoldsOfAbsentPeers(t *testing.T) {
-	for from, want := range map[ring.Member]time.Duration{"b": bucket.HoldFor, "former": 0} {
+	for from, want := range map[ring.Member]time.Duration{"b": store.HoldFor, "former": 0} {
 		withNode(t, "quota 1", func(t *testing.T, n *node) {
 			n.grants.TakeForPeer(n.now(), ID{from, 1}, n.items(1), 0)
-			for _, ticket := n.check(1, 0); ticket != 0 && time.Since(n.began) < 2*bucket.HoldFor; {
+			for _, ticket := n.check(1, 0); ticket != 0 && time.Since(n.began) < 2*store.HoldFor; {
 				n.grants.Sweep(n.now())
 				_, ticket = n.check(1, ticket)
 			}
@@ -262,7 +262,7 @@ func TestOneFinalDenialSuffices(t *testing.T) {
 		spent[0].Request.Key = "spent"
 		n.grants.Take(n.now(), ID{}, spent, 0)
 		n.hold(1, 1)
-		for _, items := range [][]bucket.Item{slices.Concat(spent, held), slices.Concat(held, spent)} {
+		for _, items := range [][]store.Item{slices.Concat(spent, held), slices.Concat(held, spent)} {
 			if _, ticket, err := n.grants.Take(n.now(), ID{}, items, 0); ticket != 0 || err != nil {
 				t.Errorf("%s first: ticket %d, %v", items[0].Request.Key, ticket, err)
 			}
@@ -273,7 +273,7 @@ func TestOneFinalDenialSuffices(t *testing.T) {
 // A hold that an earlier holder granted also makes a denial provisional, until its check ends.
 func TestImportedHold(t *testing.T) {
 	withNode(t, "quota 1", func(t *testing.T, n *node) {
-		earlier, err := bucket.NewStore(bucket.StoreConfig{Partitions: 1})
+		earlier, err := store.NewStore(store.StoreConfig{Partitions: 1})
 		if err != nil {
 			t.Fatal(err)
 		}

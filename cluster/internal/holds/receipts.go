@@ -5,6 +5,7 @@ import (
 	"sync"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/store"
 )
 
 // receipts keeps peers' holds (refundable charges), bounded by count and age. The oldest is evicted
@@ -17,12 +18,12 @@ type receipts struct {
 	holds int       // total over all entries; guarded by mu
 
 	// numbers has the count of earlier entries. It has no pointers, so that the garbage collector skips it.
-	numbers map[bucket.Attempt]int // guarded by mu
+	numbers map[store.Attempt]int // guarded by mu
 }
 
 type receipt struct {
-	attempt    bucket.Attempt
-	holds      []bucket.Hold
+	attempt    store.Attempt
+	holds      []store.Hold
 	at         bucket.Instant
 	isRefunded bool // the refund has come, perhaps before the take
 }
@@ -31,7 +32,7 @@ const (
 	maxReceipts = 1 << 17 // entries
 	maxHolds    = 1 << 18 // about 50 MB
 
-	receiptAge = bucket.HoldFor
+	receiptAge = store.HoldFor
 )
 
 func (t *receipts) isRefunded(id ID) bool {
@@ -42,7 +43,7 @@ func (t *receipts) isRefunded(id ID) bool {
 }
 
 // add returns false if id was already refunded. The caller must then refund the holds.
-func (t *receipts) add(now bucket.Instant, id ID, holds []bucket.Hold) bool {
+func (t *receipts) add(now bucket.Instant, id ID, holds []store.Hold) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.find(id) != nil {
@@ -54,7 +55,7 @@ func (t *receipts) add(now bucket.Instant, id ID, holds []bucket.Hold) bool {
 
 // refund marks id as refunded, and returns its holds. It keeps them for retries, because a
 // partition accepts no refund while it is being handed off. Refunding a hold is idempotent.
-func (t *receipts) refund(now bucket.Instant, id ID) []bucket.Hold {
+func (t *receipts) refund(now bucket.Instant, id ID) []store.Hold {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	entry := t.find(id)
@@ -80,7 +81,7 @@ func (t *receipts) insert(e receipt) {
 	t.holds += len(e.holds)
 	t.dropOld(0) // only for room, because a Clock decides on the age
 	if t.numbers == nil {
-		t.numbers = make(map[bucket.Attempt]int)
+		t.numbers = make(map[store.Attempt]int)
 	}
 	t.numbers[e.attempt] = t.added
 	t.added++

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/store"
 )
 
 // A receipt records the refundable charges (holds) of one peer request.
@@ -13,7 +14,7 @@ func TestReceiptsAreBounded(t *testing.T) {
 	all := receipts{}
 	const each = 100
 	for i := range uint64(2 * maxHolds / each) {
-		if !all.add(0, ID{"a", i + 1}, make([]bucket.Hold, each)) {
+		if !all.add(0, ID{"a", i + 1}, make([]store.Hold, each)) {
 			t.Fatalf("take %d is known before it came", i+1)
 		}
 	}
@@ -42,8 +43,8 @@ func TestReceiptsAreBounded(t *testing.T) {
 
 func TestLaterTakeDropsNoReceipt(t *testing.T) {
 	all, late := receipts{}, bucket.Instant(2*receiptAge)
-	all.add(0, ID{"a", 1}, make([]bucket.Hold, 1))
-	all.add(late, ID{"a", 2}, make([]bucket.Hold, 1))
+	all.add(0, ID{"a", 1}, make([]store.Hold, 1))
+	all.add(late, ID{"a", 2}, make([]store.Hold, 1))
 	if len(all.refund(late, ID{"a", 1})) != 1 {
 		t.Error("the receipt was dropped before a sweep")
 	}

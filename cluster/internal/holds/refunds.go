@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/store"
 	"github.com/noriahq/noria/cluster/internal/timing"
 	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/cluster/retry"
@@ -18,7 +19,7 @@ import (
 type Refund struct {
 	Hold  uint64
 	Check protocol.Check
-	Local []bucket.Hold // tokens that this node itself took
+	Local []store.Hold // tokens that this node itself took
 
 	until    bucket.Instant // when its hold expires, unless the holder lacks a quorum
 	isLate   bool           // counted as a failure
@@ -146,7 +147,7 @@ func (q *Refunds) Review(now, silence bucket.Instant) {
 }
 
 // resendToNewHolders requeues about one batch of refunds that an earlier holder confirmed. Their
-// review could be too late: holds expire bucket.HoldFor after the take, and a stalled holder
+// review could be too late: holds expire store.HoldFor after the take, and a stalled holder
 // confirms late. The caller holds mu.
 func (q *Refunds) resendToNewHolders(now bucket.Instant) {
 	queued := 0

@@ -20,11 +20,11 @@ import (
 	"github.com/noriahq/noria/cluster/snapshot"
 )
 
-// A store is the local ledger (overrides and API keys), in memory and on disk.
+// A localLedger is the local ledger (overrides and API keys), in memory and on disk.
 //
 // Local changes are written first, so one that cannot be saved is not applied. Peers' changes are
 // applied first, because revocations must work on a full disk, and streams must not wait for one.
-type store struct {
+type localLedger struct {
 	entries ledger.Map
 	dir     *snapshot.Dir // nil for a node that saves nothing
 	log     *slog.Logger
@@ -60,12 +60,12 @@ type unsavedError struct{ cause error }
 func (e unsavedError) Error() string   { return "the ledger could not be saved: " + e.cause.Error() }
 func (e unsavedError) Unwrap() []error { return []error{persist.ErrNotSaved, e.cause} }
 
-func (s *store) init(dir *snapshot.Dir, log *slog.Logger) {
+func (s *localLedger) init(dir *snapshot.Dir, log *slog.Logger) {
 	s.dir, s.log, s.wake, s.writing = dir, log, make(chan struct{}, 1), make(chan struct{}, 1)
 }
 
 // load skips damaged parts. Other errors are fatal, because the node would overwrite the file.
-func (s *store) load() error {
+func (s *localLedger) load() error {
 	if s.dir == nil {
 		return nil
 	}
@@ -103,7 +103,7 @@ func (s *store) load() error {
 }
 
 // commit saves the node's own change and then merges it. An error wraps ErrNotSaved.
-func (s *store) commit(entries []ledger.Entry) error {
+func (s *localLedger) commit(entries []ledger.Entry) error {
 	s.writing <- struct{}{}
 	defer func() { <-s.writing }()
 	if s.dir != nil {
@@ -122,7 +122,7 @@ func (s *store) commit(entries []ledger.Entry) error {
 }
 
 // merge applies a peer's entries, and saves new ones in the background.
-func (s *store) merge(entries []ledger.Entry) {
+func (s *localLedger) merge(entries []ledger.Entry) {
 	if len(entries) == 0 {
 		return
 	}
@@ -136,7 +136,7 @@ func (s *store) merge(entries []ledger.Entry) {
 	}
 }
 
-func (s *store) rewriteSoon() {
+func (s *localLedger) rewriteSoon() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.isStale = true
@@ -144,14 +144,14 @@ func (s *store) rewriteSoon() {
 }
 
 // requestFlush wakes run. The caller holds mu.
-func (s *store) requestFlush() {
+func (s *localLedger) requestFlush() {
 	s.isDirty = true
 	wait.Signal(s.wake)
 }
 
 // confirm reports a flush's state without blocking; 0 means the flush that covers everything merged
 // so far. A Saving response has the number to poll with.
-func (s *store) confirm(flush int) reconcile.Message {
+func (s *localLedger) confirm(flush int) reconcile.Message {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if flush == 0 {
@@ -171,13 +171,13 @@ func (s *store) confirm(flush int) reconcile.Message {
 	return reconcile.Message{Flags: reconcile.Saving, Flush: flush}
 }
 
-func (s *store) lastFailure() error {
+func (s *localLedger) lastFailure() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.failure
 }
 
-func (s *store) run(ctx context.Context) error {
+func (s *localLedger) run(ctx context.Context) error {
 	for wake, retry := s.wake, (<-chan time.Time)(nil); ; {
 		select {
 		case <-ctx.Done():
@@ -197,7 +197,7 @@ func (s *store) run(ctx context.Context) error {
 }
 
 // flush writes all that is only in memory. An error wraps ErrNotSaved.
-func (s *store) flush() (err error) {
+func (s *localLedger) flush() (err error) {
 	s.writing <- struct{}{}
 	defer func() { <-s.writing }()
 	s.mu.Lock()
@@ -226,7 +226,7 @@ func (s *store) flush() (err error) {
 }
 
 // append schedules compaction if most of the file is stale. The caller holds writing.
-func (s *store) append(entries []ledger.Entry) error {
+func (s *localLedger) append(entries []ledger.Entry) error {
 	if s.isTorn || s.isDamaged.Load() && !s.isMarked {
 		return s.rewrite(entries)
 	}
@@ -248,7 +248,7 @@ func (s *store) append(entries []ledger.Entry) error {
 //
 // The new file has valid checksums. So the marker of a damaged ledger is set before it, and cleared
 // only after a repaired one.
-func (s *store) rewrite(more []ledger.Entry) error {
+func (s *localLedger) rewrite(more []ledger.Entry) error {
 	isDamaged := s.isDamaged.Load()
 	v := s.entries.View()
 	if isDamaged = isDamaged || s.isDamaged.Load(); isDamaged { // damage may begin or end while the view is taken

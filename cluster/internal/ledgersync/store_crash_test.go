@@ -44,9 +44,9 @@ func openDir(t *testing.T) *snapshot.Dir {
 	return dir
 }
 
-func loadStore(dir *snapshot.Dir, files *disktest.FS) (*store, error) {
+func loadStore(dir *snapshot.Dir, files *disktest.FS) (*localLedger, error) {
 	files.Mount(dir.Guard(), dir.Path())
-	s := new(store)
+	s := new(localLedger)
 	s.init(dir, slog.New(slog.DiscardHandler))
 	return s, s.load()
 }
@@ -75,7 +75,7 @@ type history struct {
 	lastKey   int
 }
 
-func (h *history) check(s *store) {
+func (h *history) check(s *localLedger) {
 	if s.isDamaged.Load() {
 		h.t.Error("the ledger counts as damaged")
 	}
@@ -86,7 +86,7 @@ func (h *history) check(s *store) {
 	}
 }
 
-func (h *history) run(p *disktest.Process, s *store) {
+func (h *history) run(p *disktest.Process, s *localLedger) {
 	ctx, cancel := context.WithCancel(h.t.Context())
 	var writer sync.WaitGroup
 	writer.Go(func() { s.run(ctx) })
@@ -110,7 +110,7 @@ func (h *history) run(p *disktest.Process, s *store) {
 	writer.Wait()
 }
 
-func (h *history) commit(p *disktest.Process, s *store, entry ledger.Entry) {
+func (h *history) commit(p *disktest.Process, s *localLedger, entry ledger.Entry) {
 	err := s.commit([]ledger.Entry{entry})
 	if _, isApplied := s.entries.View().Get(entry.Key); isApplied != (err == nil) || err != nil && p.Faults().All == 0 {
 		h.t.Errorf("key %s is applied: %t, after %d faults; %v", entry.Key, isApplied, p.Faults().All, err)
@@ -122,7 +122,7 @@ func (h *history) commit(p *disktest.Process, s *store, entry ledger.Entry) {
 
 // confirm polls as a peer does. The confirmation covers all entries, including loaded ones, which
 // the peer may have sent again.
-func (h *history) confirm(p *disktest.Process, s *store) {
+func (h *history) confirm(p *disktest.Process, s *localLedger) {
 	view, response := s.entries.View(), s.confirm(0)
 	for range 10 {
 		if response.Has(reconcile.Saving) {
@@ -139,7 +139,7 @@ func (h *history) confirm(p *disktest.Process, s *store) {
 	}
 }
 
-func mustLoad(t *testing.T, dir *snapshot.Dir, files *disktest.FS) *store {
+func mustLoad(t *testing.T, dir *snapshot.Dir, files *disktest.FS) *localLedger {
 	t.Helper()
 	s, err := loadStore(dir, files)
 	if err != nil {

@@ -21,7 +21,7 @@ func TestConfirmFollowsItsOwnFlush(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer dir.Close()
-		s, began := new(store), time.Now()
+		s, began := new(localLedger), time.Now()
 		s.init(dir, nil)
 		want := func(flush int, flags reconcile.Flags) int {
 			t.Helper()

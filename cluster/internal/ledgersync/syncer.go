@@ -22,7 +22,7 @@ import (
 // every second, and on a mismatch each pulls from the other.
 type Syncer struct {
 	config Config
-	store  store
+	store  localLedger
 	trust  trustTracker
 	load   func() error // reads the saved ledger, once
 	skew   atomic.Int64 // ns that wallTime adds to the clock; 0 except in tests

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/store"
 	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/cluster/gossip"
 	"github.com/noriahq/noria/cluster/internal/peers"
@@ -168,7 +169,7 @@ func TestHandOverNeedsStayingMember(t *testing.T) {
 // votingCore returns the core of member 0 in a cluster that has a quorum at the returned time.
 func votingCore(size int) (_ *core.Core, now bucket.Instant) {
 	const partitions = 64
-	newStore := func() *bucket.Store { return orPanic(bucket.NewStore(bucket.StoreConfig{Partitions: partitions})) }
+	newStore := func() *store.Store { return orPanic(store.NewStore(store.StoreConfig{Partitions: partitions})) }
 	var ids []ring.Member
 	var view core.View
 	cores := map[ring.Member]*core.Core{}

@@ -35,7 +35,7 @@ var (
 // Trust lasts until the run ends.
 type trustTracker struct {
 	config     *Config
-	store      *store
+	store      *localLedger
 	isRestored bool // an earlier run has used Config.Dir
 }
 

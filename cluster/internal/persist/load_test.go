@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/store"
 	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/cluster/internal/peers"
 	"github.com/noriahq/noria/cluster/snapshot"
@@ -48,7 +49,7 @@ func loadSlowly(t *testing.T, path string, wall time.Time) (*Saver, *slowCore) {
 func newSaver(path string, wall time.Time) (*Saver, *slowCore) {
 	dir := must(snapshot.Open(path, "a", "noria"))
 	journal := NewJournal(dir, false)
-	newStore := func() *bucket.Store { return must(bucket.NewStore(bucket.StoreConfig{Partitions: 1})) }
+	newStore := func() *store.Store { return must(store.NewStore(store.StoreConfig{Partitions: 1})) }
 	c := &slowCore{core: must(core.New(core.Config{
 		Self: "a", Boot: 1, Partitions: 1, Epoch: wall, Journal: journal.Record,
 		Store: newStore(), Replicas: newStore(), Saved: newStore(), NewSaved: newStore,
@@ -66,8 +67,8 @@ func TestLoadingCountsAsDowntime(t *testing.T) {
 	path := t.TempDir()
 	s, _ := loadSlowly(t, path, time.Date(2026, 3, 5, 12, 0, 0, 0, time.UTC))
 	saved := s.journal.WallTime()
-	banned := bucket.State{Key: "k", Limit: bucket.MustParseLimit("5/m"), Penalty: bucket.Penalty{BannedFor: time.Hour}}
-	s.journal.Record(&core.Message{Kind: core.Merge, Parts: []core.Parcel{{Term: 1, Chunks: 1, States: []bucket.State{banned}}}})
+	banned := store.State{Key: "k", Limit: bucket.MustParseLimit("5/m"), Penalty: store.Penalty{BannedFor: time.Hour}}
+	s.journal.Record(&core.Message{Kind: core.Merge, Parts: []core.Parcel{{Term: 1, Chunks: 1, States: []store.State{banned}}}})
 	if err := errors.Join(s.journal.Commit(), s.config.Dir.Close()); err != nil {
 		t.Fatal(err)
 	}

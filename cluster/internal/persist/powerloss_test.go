@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/store"
 	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/cluster/internal/disk/disktest"
 	"github.com/noriahq/noria/cluster/internal/timing"
@@ -44,8 +45,8 @@ func loadInMemory(ctx context.Context, t *testing.T) *memorySaver {
 }
 
 func (s *memorySaver) record() {
-	state := bucket.State{Key: "k", Limit: bucket.MustParseLimit("5/m"), Debt: 1}
-	s.journal.Record(&core.Message{Kind: core.Merge, Parts: []core.Parcel{{Term: 1, Chunks: 1, States: []bucket.State{state}}}})
+	state := store.State{Key: "k", Limit: bucket.MustParseLimit("5/m"), Debt: 1}
+	s.journal.Record(&core.Message{Kind: core.Merge, Parts: []core.Parcel{{Term: 1, Chunks: 1, States: []store.State{state}}}})
 }
 
 // journalSize returns the size of a journal file in the page cache, and whether all of it is synced.

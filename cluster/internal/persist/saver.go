@@ -47,7 +47,7 @@ type Config struct {
 
 	Now      func() bucket.Instant
 	View     func() *peers.View // see peers.Directory.View
-	Modified func() bool        // see bucket.Store.Modified
+	Modified func() bool        // see store.Store.Modified
 	PanicErr func() error       // see crash.Guard.Err
 }
 

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/store"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -13,18 +14,18 @@ type Key struct {
 	Key       string
 	Partition int
 	Limit     bucket.Limit
-	Level     bucket.Level
+	Level     store.Level
 	Ends      time.Time
 }
 
 // ListCurrent passes each matching key's current level to add. searched is a bitmap of the
 // partitions covered, without those that moved during the scan.
 func ListCurrent(
-	ctx context.Context, now bucket.Instant, batch bucket.Scan, table *ring.Table, add func(Key),
+	ctx context.Context, now bucket.Instant, batch store.Scan, table *ring.Table, add func(Key),
 ) (searched []byte, hasMore bool) {
 	began := time.Now()
 	var moved []int
-	searched, hasMore = batch.Keys(ctx, now, func(m bucket.Match) {
+	searched, hasMore = batch.Keys(ctx, now, func(m store.Match) {
 		p, wall := int(table.Partition(ring.Hash(m.Key))), time.Now()
 		level, err := batch.Store.Level(now+bucket.Instant(wall.Sub(began)), p, m.Key, m.Limit)
 		if err != nil {
@@ -40,10 +41,10 @@ func ListCurrent(
 }
 
 // ListPrevious is ListCurrent for the last closed period.
-func ListPrevious(ctx context.Context, now bucket.Instant, batch bucket.Scan, add func(Key)) (searched []byte, hasMore bool) {
-	return batch.Previous(ctx, now, func(c bucket.Closing) {
+func ListPrevious(ctx context.Context, now bucket.Instant, batch store.Scan, add func(Key)) (searched []byte, hasMore bool) {
+	return batch.Previous(ctx, now, func(c store.Closing) {
 		left := max(c.Limit.Burst-c.Spent-c.Reserved, 0)
-		level := bucket.Level{Spent: c.Spent, Reserved: c.Reserved, Left: left, Unknown: c.Unknown}
+		level := store.Level{Spent: c.Spent, Reserved: c.Reserved, Left: left, Unknown: c.Unknown}
 		add(Key{Key: c.Key, Partition: c.Partition, Limit: c.Limit, Level: level, Ends: c.End})
 	})
 }

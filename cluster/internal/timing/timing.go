@@ -5,7 +5,7 @@ package timing
 import (
 	"time"
 
-	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/store"
 )
 
 // Defaults, documented in the Config of the named packages.
@@ -114,11 +114,11 @@ const (
 	MaxDenial = 10 * time.Second
 
 	// MaxAttempt bounds how long an unfinished check keeps its tokens, leaving time for refunds.
-	// bucket.HoldFor is how long a charge stays refundable.
-	MaxAttempt = bucket.HoldFor / 2
+	// store.HoldFor is how long a charge stays refundable.
+	MaxAttempt = store.HoldFor / 2
 
 	// RefundFor is how long a refund may take while there is a quorum. Stores ignore later ones.
-	RefundFor = bucket.HoldFor
+	RefundFor = store.HoldFor
 
 	// MaxHoldPause bounds the time without a quorum that counts against neither a hold nor its refund.
 	MaxHoldPause = 5 * time.Minute
@@ -129,7 +129,7 @@ const (
 
 	// ReviewAfter is when a confirmed refund is resent, once, if a member has since been silent or
 	// the holder has changed. A new holder may have started from stale state.
-	ReviewAfter = bucket.HoldFor * 3 / 4
+	ReviewAfter = store.HoldFor * 3 / 4
 )
 
 // Overload.

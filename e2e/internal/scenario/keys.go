@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/store"
 	"github.com/noriahq/noria/e2e/oracle"
 )
 
@@ -87,7 +88,7 @@ func splitByKey(h *History) map[string]*keyHistory {
 
 // findMarks ends a mark only when the partition has none, because a later one includes it.
 func (k *keyHistory) findMarks() {
-	byLoss := map[bucket.Loss]*mark{}
+	byLoss := map[store.Loss]*mark{}
 	for i, p := range k.placements {
 		if p.Holders == 0 {
 			continue

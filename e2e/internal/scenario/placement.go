@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/store"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/ring"
 )
@@ -21,7 +21,7 @@ type Placement struct {
 	IsCold       bool          // the holder has marked the partition as having lost buckets
 	IsUnknown    bool          // and has not written them off
 	ColdSince    time.Duration // later by the time that the mark has spent in transit
-	Loss         bucket.Loss   // identifies the mark
+	Loss         store.Loss    // identifies the mark
 }
 
 // A keySample collects one key's Placement from all nodes.

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/bucket/limit"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/lease"
 	"github.com/noriahq/noria/cluster/schedule"
@@ -47,7 +46,7 @@ type Checker interface {
 // Reason returns c.ExplainUnknown if d rejects a request because the state of a quota or ban is
 // unknown, and otherwise "". c may be nil.
 func Reason(c Checker, under *bucket.Limit, d *bucket.Decision) string {
-	if d.Allowed || !d.Degraded || d.Shed || c == nil || !limit.IsHard(under) {
+	if d.Allowed || !d.Degraded || d.Shed || c == nil || !bucket.IsHard(under) {
 		return ""
 	}
 	return c.ExplainUnknown()

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/bucket/limit"
 	"github.com/noriahq/noria/transport/internal/degraded"
 	"github.com/noriahq/noria/transport/internal/problem"
 )
@@ -88,7 +87,7 @@ func IsUnknown(d *bucket.Decision, l *bucket.Limit, onLost bucket.OnLost, cost i
 	if d.Allowed || !d.Degraded {
 		return false
 	}
-	hasLocalBucket := onLost == degraded.PerProcess || onLost != bucket.Deny && !l.KeepsHistory() && !limit.IsQuota(l)
+	hasLocalBucket := onLost == degraded.PerProcess || onLost != bucket.Deny && !l.KeepsHistory() && !bucket.IsQuota(l)
 	return d.Undecided || !hasLocalBucket && !d.Banned && cost <= l.Burst
 }
 

@@ -10,9 +10,9 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/noriahq/noria/cluster/clock"
-
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/store"
+	"github.com/noriahq/noria/cluster/clock"
 	"github.com/noriahq/noria/cluster/retry"
 	"github.com/noriahq/noria/transport/internal/ratelog"
 	"github.com/noriahq/noria/transport/internal/verdict"
@@ -119,7 +119,7 @@ func (s *Settler) KeepAlive(r bucket.Request, degraded bool) *Reservation {
 	now := time.Now()
 	h := &Reservation{key: r.Key, id: r.ID, lifetime: r.Reserve, mayComeLate: degraded, made: now, renewed: now}
 	if r.Limit.Window != bucket.Concurrency {
-		h.grace = bucket.SettleGrace
+		h.grace = store.SettleGrace
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -157,7 +157,7 @@ func (s *Settler) Settle(c Charge) (charged int64) {
 }
 
 // CancelUndecided cancels the reservations of tokens that a slow holder may have made for a request
-// that was not admitted. The limiter refunds them too, but gives up after bucket.HoldFor. Most do
+// that was not admitted. The limiter refunds them too, but gives up after store.HoldFor. Most do
 // not exist, so they get only a quarter of the queue.
 func (s *Settler) CancelUndecided(limits []verdict.Limit) {
 	for i := range limits {

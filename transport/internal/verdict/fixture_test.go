@@ -12,7 +12,6 @@ import (
 	"github.com/google/go-cmp/cmp/cmpopts"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/bucket/limit"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/schedule"
@@ -75,7 +74,7 @@ func (f *fixture) must(err error) {
 }
 
 func newLimit(name, text string, cost int64) Limit {
-	return Limit{Name: name, Request: bucket.Request{Key: name, Limit: limit.MustParseLimit(text), Cost: cost}}
+	return Limit{Name: name, Request: bucket.Request{Key: name, Limit: bucket.MustParseLimit(text), Cost: cost}}
 }
 
 func shadow(l Limit) Limit {

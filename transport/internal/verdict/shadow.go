@@ -5,6 +5,7 @@ import (
 	"errors"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/store"
 	"github.com/noriahq/noria/transport/internal/capability"
 	"github.com/noriahq/noria/transport/internal/degraded"
 )
@@ -23,7 +24,7 @@ func (v *Verdict) checkShadows(ctx context.Context, c capability.Checker, shadow
 		r := &checked[0].Request
 		overdraws := recordsSpend(&r.Limit)
 		if overdraws && r.ID == "" {
-			r.ID = bucket.NewCostID() // so that a check that times out, and its overdraft, count once
+			r.ID = store.NewCostID() // so that a check that times out, and its overdraft, count once
 		}
 		ds, err := chargeAll(brief, c, checked[:], bucket.Never)
 		switch {

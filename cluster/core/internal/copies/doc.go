@@ -7,7 +7,7 @@
 // # Why copies are compared
 //
 // Merging keeps the larger debt of each bucket, and sums the quota spend of different branches (see
-// bucket.Store.Restore). That never loses a charge, and it keeps the refunds of settlements. But it
+// store.Store.Restore). That never loses a charge, and it keeps the refunds of settlements. But it
 // undoes the other refunds and the resets that only one copy has. So a copy that the other includes is
 // skipped or replaced, and only diverged copies are merged bucket by bucket.
 //

@@ -4,25 +4,26 @@ import (
 	"slices"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/store"
 )
 
 // Contents are the buckets of a copy outside a store.
 type Contents struct {
-	States   []bucket.State
-	IDs      []bucket.Remembered
-	Reserved []bucket.Reserved
+	States   []store.State
+	IDs      []store.Remembered
+	Reserved []store.Reserved
 }
 
 // A Stored is a copy in a store. Without a Description, the store has at most the beginning of the
 // copy that is merged next.
 type Stored[T Term] struct {
 	Copy[T]
-	Store     *bucket.Store
+	Store     *store.Store
 	Partition int
 }
 
 // In returns partition p of store, which d describes.
-func In[T Term](store *bucket.Store, p int, d Description[T]) *Stored[T] {
+func In[T Term](store *store.Store, p int, d Description[T]) *Stored[T] {
 	s := &Stored[T]{Copy: Copy[T]{Description: d}, Store: store, Partition: p}
 	s.Loss.Since, s.Loss.IsCold = store.Cold(p)
 	lost, _ := store.Unknown(p)
@@ -38,7 +39,7 @@ func (s *Stored[T]) Export(now bucket.Instant) Contents {
 // ReadAncestors sets s.Ancestors. It visits every key.
 func (s *Stored[T]) ReadAncestors() {
 	s.Ancestors = nil
-	for _, a := range bucket.AncestryOf(s.Store, s.Partition).All() {
+	for _, a := range store.AncestryOf(s.Store, s.Partition).All() {
 		s.Ancestors = append(s.Ancestors, Version[T]{T(a.Term), a.Round})
 	}
 }
@@ -54,7 +55,7 @@ func (s *Stored[T]) Compare(other *Copy[T], f Floor[T]) Relation {
 // AddAncestor records that s includes the copy of another era whose Base is v.
 func (s *Stored[T]) AddAncestor(now bucket.Instant, v Version[T]) {
 	if v.Term > 0 && s.Store.HasBranch(s.Partition) { // on failure, included copies are merged again
-		_ = bucket.AncestryOf(s.Store, s.Partition).Add(now, bucket.Ancestor{Term: uint64(v.Term), Round: min(v.Seq, Final)})
+		_ = store.AncestryOf(s.Store, s.Partition).Add(now, store.Ancestor{Term: uint64(v.Term), Round: min(v.Seq, Final)})
 	}
 }
 
@@ -84,7 +85,7 @@ func (s *Stored[T]) Merge(now bucket.Instant, other *Copy[T], c Contents, f Floo
 	s.restore(now, &c)
 	switch {
 	case loss.Version.Term > 0: // the records of the two losses have merged by maximum
-		_ = s.Store.SetUnknown(loss.Since, s.Partition, bucket.Loss{Term: uint64(loss.Version.Term), Round: loss.Version.Seq})
+		_ = s.Store.SetUnknown(loss.Since, s.Partition, store.Loss{Term: uint64(loss.Version.Term), Round: loss.Version.Seq})
 	case !loss.IsCold && (s.Loss.IsCold || other.Loss.IsCold):
 		s.Store.SetKnown(s.Partition)
 	}
@@ -107,15 +108,15 @@ func (s *Stored[T]) restore(now bucket.Instant, c *Contents) {
 func (s *Stored[T]) Outdate(now bucket.Instant) {
 	s.Store.DropRates(s.Partition)
 	states := s.Store.Export(now, s.Partition)
-	_ = s.Store.Import(now, s.Partition, bucket.MarkOutdated(states)[len(states):]) // the mark always fits
+	_ = s.Store.Import(now, s.Partition, store.MarkOutdated(states)[len(states):]) // the mark always fits
 }
 
 func (c *Contents) outdate() {
-	c.dropKeys(map[string]bool{}, func(st *bucket.State) bool {
+	c.dropKeys(map[string]bool{}, func(st *store.State) bool {
 		isRate := st.Limit.Tokens > 0 || st.Limit.Window == bucket.Sliding
-		return isRate && st.Penalty == (bucket.Penalty{}) && !bucket.IsBookkeeping(st.Key)
+		return isRate && st.Penalty == (store.Penalty{}) && !store.IsBookkeeping(st.Key)
 	})
-	c.States = bucket.MarkOutdated(c.States)
+	c.States = store.MarkOutdated(c.States)
 }
 
 // dropRetried applies law 7.
@@ -145,16 +146,16 @@ func (c *Copy[T]) isConfirmedIn(o *Copy[T]) bool {
 		slices.ContainsFunc(o.Ancestors, func(v Version[T]) bool { return v.Term == c.Last.Term && v.Seq >= c.Confirmed })
 }
 
-// dropSucceeded drops the sync keys (see bucket.Store.FreezeChanged), and optionally the sliding windows
+// dropSucceeded drops the sync keys (see store.Store.FreezeChanged), and optionally the sliding windows
 // that successor also has. It reports whether there were any. It drops nothing if c has lineage that
 // successor lacks, because c then includes a third copy's spend.
-func (c *Contents) dropSucceeded(successor []bucket.State, dropsWindows bool) bool {
-	isSync, theirs := map[string]bool{}, map[string]bucket.State{}
+func (c *Contents) dropSucceeded(successor []store.State, dropsWindows bool) bool {
+	isSync, theirs := map[string]bool{}, map[string]store.State{}
 	for _, st := range successor {
 		theirs[st.Key] = st
 	}
-	ahead := slices.DeleteFunc(slices.Clone(c.States), func(st bucket.State) bool { return st.Debt <= theirs[st.Key].Debt })
-	if len(bucket.WithoutLineage(ahead)) < len(ahead) {
+	ahead := slices.DeleteFunc(slices.Clone(c.States), func(st store.State) bool { return st.Debt <= theirs[st.Key].Debt })
+	if len(store.WithoutLineage(ahead)) < len(ahead) {
 		return false
 	}
 	for _, r := range c.IDs {
@@ -162,21 +163,21 @@ func (c *Contents) dropSucceeded(successor []bucket.State, dropsWindows bool) bo
 			isSync[r.Key] = true
 		}
 	}
-	return c.dropKeys(isSync, func(st *bucket.State) bool { return dropsWindows && st.Steps != "" && theirs[st.Key].Steps != "" })
+	return c.dropKeys(isSync, func(st *store.State) bool { return dropsWindows && st.Steps != "" && theirs[st.Key].Steps != "" })
 }
 
 // dropKeys removes all but the penalties of the given and the selected keys, and reports whether there
 // were any. It replaces the slices, which may belong to a message.
-func (c *Contents) dropKeys(isDropped map[string]bool, selects func(*bucket.State) bool) bool {
+func (c *Contents) dropKeys(isDropped map[string]bool, selects func(*store.State) bool) bool {
 	states := slices.Clone(c.States)
 	for i := range states {
 		if st := &states[i]; isDropped[st.Key] || selects(st) {
 			isDropped[st.Key] = true
-			*st = bucket.State{Key: st.Key, Limit: st.Limit, Penalty: st.Penalty}
+			*st = store.State{Key: st.Key, Limit: st.Limit, Penalty: st.Penalty}
 		}
 	}
-	c.States = slices.DeleteFunc(states, func(st bucket.State) bool { return isDropped[st.Key] && !st.HasHistory() })
-	c.IDs = slices.DeleteFunc(slices.Clone(c.IDs), func(r bucket.Remembered) bool { return isDropped[r.Key] })
-	c.Reserved = slices.DeleteFunc(slices.Clone(c.Reserved), func(r bucket.Reserved) bool { return isDropped[r.Key] })
+	c.States = slices.DeleteFunc(states, func(st store.State) bool { return isDropped[st.Key] && !st.HasHistory() })
+	c.IDs = slices.DeleteFunc(slices.Clone(c.IDs), func(r store.Remembered) bool { return isDropped[r.Key] })
+	c.Reserved = slices.DeleteFunc(slices.Clone(c.Reserved), func(r store.Reserved) bool { return isDropped[r.Key] })
 	return len(isDropped) > 0
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/keyparts"
+	"github.com/noriahq/noria/bucket/store"
 )
 
 // Package core merges generated histories. These tests cover the buckets that those lack.
@@ -16,13 +17,13 @@ const now = bucket.Instant(time.Hour)
 
 // A testStore has partition 0 on a branch.
 type testStore struct {
-	*bucket.Store
+	*store.Store
 	t *testing.T
 }
 
 func newStore(t *testing.T, branch uint64) testStore {
 	t.Helper()
-	s, err := bucket.NewStore(bucket.StoreConfig{Partitions: 1})
+	s, err := store.NewStore(store.StoreConfig{Partitions: 1})
 	if err != nil || s.Branch(now, 0, branch) != nil {
 		t.Fatal("no store: ", err)
 	}
@@ -41,7 +42,7 @@ func (s testStore) take(limit string, with bucket.Request) testStore {
 
 func (s testStore) as(c testCopy) *Stored[uint64] {
 	if c.Loss.IsCold {
-		_ = s.SetUnknown(c.Loss.Since, 0, bucket.Loss{Term: c.Loss.Version.Term, Round: c.Loss.Version.Seq})
+		_ = s.SetUnknown(c.Loss.Since, 0, store.Loss{Term: c.Loss.Version.Term, Round: c.Loss.Version.Seq})
 	}
 	return In(s.Store, 0, c.Description)
 }
@@ -51,7 +52,7 @@ func keys(s *Stored[uint64]) string {
 	var all []string
 	c := s.Export(now)
 	for _, st := range c.States {
-		if st.Debt > 0 && !bucket.IsBookkeeping(st.Key) {
+		if st.Debt > 0 && !store.IsBookkeeping(st.Key) {
 			all = append(all, st.Key)
 		}
 		if st.Penalty.BannedFor > 0 {
@@ -123,7 +124,7 @@ func TestCopyBeforeLossDropsRates(t *testing.T) {
 		return old.as(own(era1, Final)), newStore(t, 2).take("3/h", bucket.Request{}).as(cold(own(era2, Final), version{era1 + 1, 1}))
 	}, func(s *Stored[uint64]) {
 		expectKeys(t, "2/h, 3/h, ID quota, ban of 2/h, quota 5")(s)
-		bucket.SetRecovery(s.Store, bucket.Recovery{WritesOff: true})
+		store.SetRecovery(s.Store, store.Recovery{WritesOff: true})
 		if len(s.Store.UnknownPartitions()) == 0 {
 			t.Error("the loss is written off, although an outdated quota is exempt from the cold start")
 		}
@@ -196,14 +197,14 @@ func TestColdCopyKeepsFullBuckets(t *testing.T) {
 	fenced.WasFenced = true
 	for _, other := range []testCopy{{}, cold(replica(era2+1, 5, 9), version{})} {
 		s := newStore(t, 1).as(testCopy{})
-		syncKey := bucket.Remembered{Key: "sync", ID: "\x02", Gone: true} // so that the successor's merge rewrites the store
-		s.Merge(now, &fenced, Contents{States: []bucket.State{{Key: r.Key, Limit: r.Limit}}}, floor{}, nil)
+		syncKey := store.Remembered{Key: "sync", ID: "\x02", Gone: true} // so that the successor's merge rewrites the store
+		s.Merge(now, &fenced, Contents{States: []store.State{{Key: r.Key, Limit: r.Limit}}}, floor{}, nil)
 		s.Store.Freeze(0)
-		if err := s.Store.ImportIDs(now, 0, []bucket.Remembered{syncKey}); err != nil {
+		if err := s.Store.ImportIDs(now, 0, []store.Remembered{syncKey}); err != nil {
 			t.Fatal(err)
 		}
 		if other.Exists() {
-			s.Merge(now, &other, Contents{States: []bucket.State{s.Store.Lineage(0).Branch()}}, floor{}, nil)
+			s.Merge(now, &other, Contents{States: []store.State{s.Store.Lineage(0).Branch()}}, floor{}, nil)
 		}
 		s.Store.Hold(0)
 		_, isCold := s.Store.Cold(0)
@@ -214,17 +215,17 @@ func TestColdCopyKeepsFullBuckets(t *testing.T) {
 }
 
 func TestDroppedKeyKeepsItsBan(t *testing.T) {
-	ban := bucket.State{Key: "k", Limit: bucket.Limit{Burst: 5}, Penalty: bucket.Penalty{BannedFor: time.Hour}}
-	c := Contents{States: []bucket.State{ban}, IDs: []bucket.Remembered{{Key: "k", Gone: true}}}
+	ban := store.State{Key: "k", Limit: bucket.Limit{Burst: 5}, Penalty: store.Penalty{BannedFor: time.Hour}}
+	c := Contents{States: []store.State{ban}, IDs: []store.Remembered{{Key: "k", Gone: true}}}
 	c.States[0].Debt = 3
-	if !c.dropSucceeded(nil, true) || !slices.Equal(c.States, []bucket.State{ban}) {
+	if !c.dropSucceeded(nil, true) || !slices.Equal(c.States, []store.State{ban}) {
 		t.Errorf("got %+v, want only the ban", c.States)
 	}
 }
 
 // A gateway's records may have a rate, but their debts encode other facts.
 func TestOutdatedCopyKeepsBookkeeping(t *testing.T) {
-	c := Contents{States: []bucket.State{{Key: keyparts.ObjectPrefix + "1", Limit: bucket.MustParseLimit("1/h"), Debt: 3}}}
+	c := Contents{States: []store.State{{Key: keyparts.ObjectPrefix + "1", Limit: bucket.MustParseLimit("1/h"), Debt: 3}}}
 	if c.outdate(); len(c.States) != 1 {
 		t.Error("the record is dropped")
 	}
@@ -256,7 +257,7 @@ func TestEndedLossLeavesNoRecord(t *testing.T) {
 	eachOrder(t, floor{}, func() (a, b *Stored[uint64]) {
 		return newStore(t, 1).as(own(era1, Final)), newStore(t, 2).as(cold(own(era2, Final), version{era1, 5}))
 	}, func(s *Stored[uint64]) {
-		if loss := bucket.LossIn(s.Export(now).States); loss.Term > 0 || s.Loss.IsCold {
+		if loss := store.LossIn(s.Export(now).States); loss.Term > 0 || s.Loss.IsCold {
 			t.Errorf("the buckets record %+v, and the copy %+v", loss, s.Loss)
 		}
 	})

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/store"
 )
 
 // A holder is silent while it is absent without evidence of its exit. It may only be slow, and still
@@ -68,7 +69,7 @@ func (t *Table) Silence(now bucket.Instant, viewsAgree bool) (since bucket.Insta
 	}
 	// A peer may still have the silent holders in its view, or may have started after they lost their votes.
 	if isReturning || since != Always && !viewsAgree || hasNonVoter {
-		t.self.status.silentFor = min(max(now.Sub(since), 1), bucket.RecoveryWait)
+		t.self.status.silentFor = min(max(now.Sub(since), 1), store.RecoveryWait)
 	}
 	// A node that joined or stalled meanwhile has seen nobody missing.
 	for _, m := range t.holders {

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/store"
 	"github.com/noriahq/noria/cluster/internal/varint"
 	"github.com/noriahq/noria/ring"
 )
@@ -93,7 +93,7 @@ func (r *reader) status() (s status) {
 		s.fence = fenceStatus{r.fence(), r.Uint(), r.Uint(), r.fence(), memberFilter(r.Uint())}
 	}
 	if r.Rest != "" {
-		s.silentFor = time.Duration(min(r.Uint(), uint64(bucket.RecoveryWait)))
+		s.silentFor = time.Duration(min(r.Uint(), uint64(store.RecoveryWait)))
 	}
 	if r.Rest != "" {
 		s.acks = readList(r, r.ackReport)

@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/bucket/limit"
 	"github.com/noriahq/noria/bucket/testtier"
 )
 
@@ -183,7 +182,7 @@ func TestLearning(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			simulate(t, func(w *simulation) {
 				var theirs tokens
-				l := limit.MustParseLimit(c.theirs)
+				l := bucket.MustParseLimit(c.theirs)
 				w.upstream = func(cost int64) Feedback {
 					d := theirs.take(w.now, l, cost*c.factor)
 					return Feedback{Rejected: !d.Allowed, Levels: []Level{{l.Tokens, d.Remaining, !c.blind, !c.blind}}}
@@ -195,7 +194,7 @@ func TestLearning(t *testing.T) {
 				w.measure(30 * time.Second)
 				w.expect("served", w.served["a"], 0.85*c.served, 1.1*c.served)
 				w.expect("refused", float64(w.rejected), 0, c.fails)
-				l = limit.MustParseLimit("5000/5s")
+				l = bucket.MustParseLimit("5000/5s")
 				w.run(80 * time.Second)
 				w.measure(5 * time.Second)
 				w.expect("after recovery", w.served["a"], 98, 102)

@@ -15,6 +15,7 @@ import (
 	gocmp "github.com/google/go-cmp/cmp"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/store"
 )
 
 var update = flag.Bool("update", false, "rewrite the expected output of the scenario files")
@@ -116,7 +117,7 @@ type scenario struct {
 	t           *testing.T
 	out         *strings.Builder
 	scheduler   *Scheduler
-	store       *bucket.Store
+	store       *store.Store
 	now, wake   bucket.Instant
 	failoverEnd bucket.Instant // peeks are undecided before it
 
@@ -134,7 +135,7 @@ type request struct {
 }
 
 func newScenario(t *testing.T, out *strings.Builder) *scenario {
-	store, err := bucket.NewStore(bucket.StoreConfig{Partitions: 1})
+	store, err := store.NewStore(store.StoreConfig{Partitions: 1})
 	must(t, err)
 	return &scenario{t: t, out: out, scheduler: New(), store: store}
 }
@@ -349,7 +350,7 @@ func (s *scenario) check(turn Turn) {
 	if len(r.Upstreams) > 0 {
 		demands, details = r.Upstreams[turn.Upstream].Demands, " at "+r.Upstreams[turn.Upstream].Name
 	}
-	var items []bucket.Item
+	var items []store.Item
 	reserved := map[int]*bucket.Request{}
 	for _, i := range demands {
 		check := r.Demands[i].Request
@@ -360,7 +361,7 @@ func (s *scenario) check(turn Turn) {
 		if check.Cost != r.Demands[i].Cost {
 			details += fmt.Sprintf(" with %s=%d", check.Key, check.Cost)
 		}
-		items = append(items, bucket.Item{Request: &check})
+		items = append(items, store.Item{Request: &check})
 	}
 	_, err := s.store.TakeAll(s.now, items, false)
 	must(s.t, err)

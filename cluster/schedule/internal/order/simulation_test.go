@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/bucket/limit"
 )
 
 // A turn is the scheduler's permission for one waiting call to check its limits. Its Grant gives
@@ -46,9 +45,9 @@ type job struct {
 
 // tokens is a bucket whose limit can change.
 type tokens struct {
-	limit.Bucket
-	plan   *limit.Plan
-	waiver limit.Waiver
+	bucket.Bucket
+	plan   *bucket.Plan
+	waiver bucket.Waiver
 	slots  int64
 }
 
@@ -61,7 +60,7 @@ func (b *tokens) take(now bucket.Instant, l bucket.Limit, cost int64) (d bucket.
 		return d
 	}
 	if old := b.plan; old == nil || !old.Is(&l) {
-		b.plan, _ = limit.NewPlan(l, time.Unix(0, 0))
+		b.plan, _ = bucket.NewPlan(l, time.Unix(0, 0))
 		if old != nil {
 			b.waiver = b.Convert(now, old, b.plan, b.waiver)
 		}
@@ -70,7 +69,7 @@ func (b *tokens) take(now bucket.Instant, l bucket.Limit, cost int64) (d bucket.
 }
 
 func newJob(tenant, text string, cost int64) job {
-	d := Demand{Request: bucket.Request{Key: "k", Limit: limit.MustParseLimit(text), Cost: cost}}
+	d := Demand{Request: bucket.Request{Key: "k", Limit: bucket.MustParseLimit(text), Cost: cost}}
 	return job{Call: Call{ID: ID{Node: tenant}, Tenant: tenant, Demands: []Demand{d}, MaxWait: bucket.Never}, takes: 200 * ms}
 }
 

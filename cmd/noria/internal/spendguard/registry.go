@@ -9,6 +9,7 @@ import (
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/keyparts"
 	"github.com/noriahq/noria/bucket/policy"
+	"github.com/noriahq/noria/bucket/store"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/ledger"
 	"github.com/noriahq/noria/transport/admit"
@@ -44,7 +45,7 @@ func (r *Registry) Run(ctx context.Context) error {
 	}
 	var upgrade []ledger.Entry
 	if s := r.Node.Status().State; s != nil && s.PredatesVoters {
-		r.unscopedUntil.Store(time.Now().Add(bucket.MaxReserve + bucket.SettleGrace).UnixNano())
+		r.unscopedUntil.Store(time.Now().Add(bucket.MaxReserve + store.SettleGrace).UnixNano())
 		upgrade = []ledger.Entry{{Key: unscopedKey, Until: r.unscopedUntil.Load()}}
 	}
 	r.Rules.Follow(ctx, func(ctx context.Context, v *admit.Version) {

@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/bucket/limit"
 	"github.com/noriahq/noria/bucket/usage"
 	"github.com/noriahq/noria/transport/gateway/internal/objects"
 	"github.com/noriahq/noria/transport/gateway/internal/plugin"
@@ -168,15 +167,15 @@ func refundable(l bucket.Limit, charge int64, since time.Time) int64 {
 	if l.Window == bucket.Sliding && time.Since(since) >= l.Per {
 		return 0
 	}
-	plan, err := limit.NewPlan(l, since)
+	plan, err := bucket.NewPlan(l, since)
 	if err != nil {
 		return 0 // unreachable for a policy's limit
 	}
 	// Replay the charge on a scratch bucket. plan is l compiled; Owed is what has not refilled.
-	var empty, b limit.Bucket
+	var empty, b bucket.Bucket
 	empty.Charge(0, plan, l.Burst+charge)
 	b.Charge(0, plan, max(plan.Tokens(empty.Owed(0, plan))-l.Burst, 0)) // buckets cap their overdraft
-	return plan.Tokens(b.Owed(limit.Instant(max(time.Since(since), 0)), plan))
+	return plan.Tokens(b.Owed(bucket.Instant(max(time.Since(since), 0)), plan))
 }
 
 // prepareBatch makes batch uploads free, and charges each run its files' estimate.

@@ -10,6 +10,7 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/money"
+	"github.com/noriahq/noria/bucket/store"
 	"github.com/noriahq/noria/bucket/usage"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/ring"
@@ -143,14 +144,14 @@ func resetSentence(now time.Time, l bucket.Limit, wait time.Duration) string {
 }
 
 // levelAt queries a node for the spent and reserved amounts of r's bucket.
-func (mc *modelCall) levelAt(ctx context.Context, node string, r *bucket.Request) (level bucket.Level, ok bool) {
+func (mc *modelCall) levelAt(ctx context.Context, node string, r *bucket.Request) (level store.Level, ok bool) {
 	ctx, cancel := context.WithTimeout(ctx, levelTimeout)
 	defer cancel()
 	found, _ := mc.plugin.services.Limiter.Look(ctx, func(m ring.Member) *cluster.Lookup { // empty on error
 		if string(m) != node {
 			return nil
 		}
-		return &cluster.Lookup{Levels: []bucket.Match{{Key: r.Key, Limit: r.Limit}}}
+		return &cluster.Lookup{Levels: []store.Match{{Key: r.Key, Limit: r.Limit}}}
 	})
 	if len(found) == 0 {
 		return level, false

@@ -11,6 +11,7 @@ import (
 	"github.com/noriahq/noria/bucket/keyparts"
 	"github.com/noriahq/noria/bucket/money"
 	"github.com/noriahq/noria/bucket/policy"
+	"github.com/noriahq/noria/bucket/store"
 	"github.com/noriahq/noria/cluster/telemetry"
 )
 
@@ -32,7 +33,7 @@ func (b *budget) hasReached(percent int, spent int64) bool {
 
 // describe builds a threshold report. Its ID must be stable across releases, or an upgrade would
 // repeat reports.
-func (b *budget) describe(now time.Time, percent int, level bucket.Level) telemetry.Threshold {
+func (b *budget) describe(now time.Time, percent int, level store.Level) telemetry.Threshold {
 	l, key, amount := b.limit, b.key, b.amount
 	resets := periodEnd(amount, now, level.Full)
 	sum := sha256.Sum256(fmt.Appendf(nil, "%d %d %d %s", percent, amount.Burst, resets.Unix(), key))

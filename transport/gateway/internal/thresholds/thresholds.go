@@ -19,6 +19,7 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/policy"
+	"github.com/noriahq/noria/bucket/store"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/transport/admit"
 	"github.com/noriahq/noria/transport/gateway/internal/fleetstate"
@@ -201,9 +202,9 @@ func (r *rules) budgetsOf(keys []string, marked map[string]mark) (all []budget) 
 func (w *Watcher) checkBatch(ctx context.Context, batch []budget) {
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
-	keys := make([]bucket.Match, len(batch))
+	keys := make([]store.Match, len(batch))
 	for i := range batch {
-		keys[i] = bucket.Match{Key: batch[i].key, Limit: batch[i].amount}
+		keys[i] = store.Match{Key: batch[i].key, Limit: batch[i].amount}
 	}
 	levels, _ := w.node.Levels(ctx, keys) // empty on error
 	now := time.Now()
@@ -232,7 +233,7 @@ func (w *Watcher) checkBatch(ctx context.Context, batch []budget) {
 
 // checkBudget claims and reports reached thresholds. It returns false if the holder of a
 // threshold's bucket did not respond.
-func (w *Watcher) checkBudget(ctx context.Context, now time.Time, b *budget, level bucket.Level) (isChecked bool) {
+func (w *Watcher) checkBudget(ctx context.Context, now time.Time, b *budget, level store.Level) (isChecked bool) {
 	for _, percent := range b.limit.Thresholds {
 		if !b.hasReached(percent, level.Spent) {
 			continue

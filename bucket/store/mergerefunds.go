@@ -1,0 +1,194 @@
+package store
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+
+	"github.com/noriahq/noria/bucket"
+)
+
+// A merge keeps the larger debt, and a reservation that either copy has settled stays settled. If
+// the larger debt comes from the copy in which the reservation is still open, its refund would be
+// lost for good. So before the merge, each copy applies the refunds of the settlements that only
+// the other has. Sliding windows are exempt, because their steps record refunds. Cancellations are
+// not exchanged: one frees the ID, so the other copy's reservation may belong to a retry that was
+// admitted.
+//
+// A quota's refund lowers the share of the branch on which it was made (see branch.go). It must
+// lower the same share in the other copy, or the sum would count the refund twice. Stores do not
+// exchange that branch, so an imported refund is attributed to the current branch of its copy. If
+// it was made on an earlier branch, the merge may overcount spend, but never undercounts it.
+
+// A missingRefund is a refund that an incoming copy lacks.
+type missingRefund struct {
+	tokens int64
+	branch uint64 // the branch that it was made on; 0 for the incoming copy's current one
+}
+
+// A refundExchange reconciles the settlements of a partition and an incoming copy, before they
+// merge.
+type refundExchange struct {
+	store *Store
+	now   bucket.Instant
+	part  int
+
+	// ours and theirs are the current branches of the partition and of the incoming copy. Both are
+	// 0 if the merge only takes the larger debt.
+	ours, theirs uint64
+}
+
+// run applies the incoming copy's refunds to the partition, and returns that copy with the
+// partition's refunds applied. It does not modify its arguments.
+func (x *refundExchange) run(states []State, reserved []Reserved) ([]State, []Reserved) {
+	missing := map[string]map[string]missingRefund{} // by key and reservation ID
+	for i := range reserved {
+		r := &reserved[i]
+		if m := x.compare(r); m.tokens > 0 {
+			if missing[r.Key] == nil {
+				missing[r.Key] = map[string]missingRefund{}
+			}
+			missing[r.Key][r.ID] = m
+		}
+	}
+	if len(missing) == 0 {
+		return states, reserved
+	}
+	states, reserved = slices.Clone(states), slices.Clone(reserved)
+	byKey, open := map[string]*State{}, map[string][]*Reserved{}
+	for i := range states {
+		byKey[states[i].Key] = &states[i]
+	}
+	for i := range reserved {
+		r := &reserved[i]
+		if st := byKey[r.Key]; st != nil && r.Limit == st.Limit && r.Debt == st.Debt { // otherwise st may not include r
+			open[r.Key] = append(open[r.Key], r)
+		}
+	}
+	for key := range open {
+		refunds := map[string]missingRefund{}
+		maps.Copy(refunds, missing[ownerOf(key)]) // a settlement also refunds its key's former limits and periods
+		maps.Copy(refunds, missing[key])
+		if len(refunds) > 0 {
+			x.refundIncoming(byKey[key], byKey, open[key], refunds)
+		}
+	}
+	return states, reserved
+}
+
+// compare reconciles the incoming reservation r with the local one. If only r is settled, it
+// applies the refund locally. If only the local one is, it returns the refund that r's copy lacks.
+func (x *refundExchange) compare(r *Reserved) (m missingRefund) {
+	s := x.store
+	if r.Limit.Window == bucket.Sliding || r.check() != nil {
+		return m
+	}
+	sh := s.table.shardOf(x.part)
+	sh.mu.Lock()
+	defer sh.mu.Unlock()
+	s.closer.closeDue(x.now, x.part)
+	now := max(x.now, s.minTime[s.table.shardIndex(x.part)])
+	switch res := s.reservations.find(now, x.part, r.Key, r.ID); {
+	case res == nil || res.round != r.Round || (res.state == settled) == r.Settled:
+	case res.state == settled:
+		m.tokens = res.cost - res.charged
+		if branch := cmp.Or(res.settledOn, x.ours); x.theirs != 0 && branch != x.theirs {
+			m.branch = branch
+		}
+	default:
+		for _, each := range append(s.reservations.copiesOf(now, x.part, r.Key, r.ID), res) {
+			x.refundLocal(now, each, r)
+		}
+	}
+	return m
+}
+
+// refundLocal settles res at r's final cost, if that refunds tokens. It requires the shard lock.
+func (x *refundExchange) refundLocal(now bucket.Instant, res *reservation, r *Reserved) {
+	if !res.perKey.returnable.has(res) || res.cost <= r.Charged {
+		return
+	}
+	s, st := x.store, &State{Key: res.perKey.key.key, Limit: x.store.plans.at(res.plan).Limit()}
+	units := s.refundUnused(now, x.part, res, &bucket.Settlement{Key: st.Key, ID: r.ID, Cost: r.Charged})
+	if units > 0 && x.theirs != x.ours && hasAccount(st) {
+		key := shareKey(accountOf(st), shareID{branch: x.theirs, isNegative: true})
+		if s.table.find(x.part, key) != nil || s.capacity.makeRoomFor(key) { // a share always fits
+			s.addDebt(now, x.part, key, res.plan, units)
+		}
+	}
+	s.reservations.end(now+bucket.Instant(min(r.Left, bucket.MaxReserve)), s.table.shardIndex(x.part), res, settled, r.Charged)
+}
+
+// refundIncoming applies refunds to st, a bucket of the incoming copy, as Store.refundUnused would.
+// open has st's refundable reservations and holds, and byKey all states of that copy.
+func (x *refundExchange) refundIncoming(st *State, byKey map[string]*State, open []*Reserved, refunds map[string]missingRefund) {
+	number, err := x.store.plans.acquire(st.Limit)
+	if err != nil {
+		return // the import reports it
+	}
+	defer x.store.plans.release(number)
+	plan := x.store.plans.at(number)
+	slices.SortStableFunc(open, func(a, b *Reserved) int { return cmp.Compare(a.Least, b.Least) }) // oldest first
+	var refunded int64
+	for _, r := range open {
+		m, most := refunds[r.ID], max(r.Least-refunded, 0)
+		delete(refunds, r.ID)
+		units := min(plan.Units(m.tokens), most)
+		if m.branch != 0 && hasAccount(st) {
+			units = lowerShare(byKey[shareKey(accountOf(st), shareID{branch: m.branch})], units)
+		}
+		counted := min(countedPart(units, most, plan.Units(r.Charged), st.Waived), st.Debt)
+		st.Debt -= counted
+		st.Waived -= min(units-counted, st.Waived)
+		r.Least = most - units
+		refunded += units
+	}
+	least := int64(bucket.MaxDebt)
+	for _, r := range slices.Backward(open) { // a refund also lowers the lowest debt since earlier takes
+		least = min(least, r.Least)
+		r.Least, r.Debt = least, st.Debt
+	}
+}
+
+// lowerShare subtracts up to units from a share's record, and returns how many. A copy without the
+// record has no spend on that branch, so the merge keeps the other copy's share with its refund.
+func lowerShare(record *State, units int64) int64 {
+	if record == nil {
+		return 0
+	}
+	units = min(units, record.Debt)
+	record.Debt -= units
+	return units
+}
+
+// markImported attributes the incoming copy's settlements to its branch. Call it after importing
+// them.
+func (x *refundExchange) markImported(reserved []Reserved) {
+	if x.theirs == x.ours {
+		return
+	}
+	sh := x.store.table.shardOf(x.part)
+	sh.mu.Lock()
+	defer sh.mu.Unlock()
+	for i := range reserved {
+		r := &reserved[i]
+		if !r.Settled {
+			continue
+		}
+		if res := x.store.reservations.find(x.now, x.part, r.Key, r.ID); res != nil && res.round == r.Round {
+			res.settledOn = cmp.Or(res.settledOn, x.theirs)
+		}
+	}
+}
+
+// markSettledOn attributes the partition's settlements to branch, unless they already have one.
+func (rs *reservations) markSettledOn(part int, branch uint64) {
+	sh := rs.table.shardOf(part)
+	sh.mu.Lock()
+	defer sh.mu.Unlock()
+	for _, e := range rs.ofPartition(part).entries {
+		if e.res != nil && e.res.state == settled {
+			e.res.settledOn = cmp.Or(e.res.settledOn, branch)
+		}
+	}
+}

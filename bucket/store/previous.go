@@ -1,0 +1,72 @@
+package store
+
+import (
+	"context"
+	"strings"
+	"time"
+
+	"github.com/noriahq/noria/bucket"
+)
+
+// This file reports last period's spend from closing records: see closing.go.
+
+// A Closing is a key's totals for the previous period of a calendar budget, in the units of package money.
+type Closing struct {
+	Partition  int
+	Key        string
+	Limit      bucket.Limit // under which the key was last used in that period; Burst includes overrides and grants
+	Start, End time.Time    // of the period, in UTC
+	Spent      int64
+	Reserved   int64 // by calls of that period that are still running, besides Spent
+	Unknown    bool  // the partition may lack spend: see SetUnknown
+}
+
+// ScanPrevious visits each key with the prefix that spent money in its previous calendar period. Of
+// several periods, the earliest to start counts. Keys over 494 bytes have no Closing.
+//
+// It searches and reports partitions as Find does, and calls visit in no particular order, under no lock.
+func (s *Store) ScanPrevious(ctx context.Context, now bucket.Instant, prefix string, visit func(Closing)) (searched []byte) {
+	searched, _ = Scan{Store: s, Pattern: Pattern{Prefix: prefix}}.Previous(ctx, now, visit)
+	return searched
+}
+
+func (c *closer) scanShard(now bucket.Instant, i int, prefix string, searched []byte) map[string]Closing {
+	t, found := &c.s.table, map[string]Closing{}
+	t.shards[i].mu.Lock()
+	defer t.shards[i].mu.Unlock()
+	c.closeShard(now, i)
+	for part := i << t.width; part < min((i+1)<<t.width, t.parts); part++ {
+		if !t.isFrozen(part) {
+			searched[part/8] |= 1 << (part % 8)
+		}
+	}
+	t.shards[i].each(func(r *record) {
+		part := t.partitionOf(i, r)
+		if !c.isPrevious(now, r) || t.isFrozen(part) || !strings.HasPrefix(ownerOf(r.key()), prefix) {
+			return
+		}
+		one := c.describe(now, part, r)
+		if other, ok := found[one.Key]; !ok || one.Start.Before(other.Start) {
+			found[one.Key] = one
+		}
+	})
+	return found
+}
+
+// describe requires the shard lock.
+func (c *closer) describe(now bucket.Instant, part int, r *record) Closing {
+	rs, plan := &c.s.reservations, c.s.plans.at(r.plan())
+	one := Closing{
+		Partition: part, Key: strings.Clone(ownerOf(r.key())), Limit: plan.Limit(),
+		Start: plan.PreviousWindowStart(now), End: closingEnd(r.key()), Unknown: c.s.lossOf(part).Term > 0,
+	}
+	if copies := rs.ofKey(now, part, r.key()); copies != nil {
+		for copied, least := range copies.returnable.all {
+			if res := rs.find(now, part, one.Key, copied.id); res != nil && res.state == active { // a replica may have copied it too early
+				one.Reserved = min(one.Reserved+min(copied.cost, least), r.bucket.Debt())
+			}
+		}
+	}
+	one.Spent = r.bucket.Debt() - one.Reserved
+	return one
+}
