@@ -57,7 +57,7 @@ linters:
   settings:
     depguard:
       rules:
-        # Imports follow the layers: cmd -> transport -> cluster -> {bucket, ring}; policy -> bucket. The test in e2e/arrows
+        # Imports follow the layers: cmd -> transport -> cluster -> {bucket, ring}; policy -> bucket. The test in e2e/internal/arrows
         # enforces the same rules, and also checks which packages read the environment.
         bucket:
           list-mode: lax
@@ -71,8 +71,8 @@ linters:
             - { pkg: github.com/noriahq/noria, desc: bucket must not import other layers }
             - { pkg: google.golang.org/grpc, desc: bucket must not import gRPC }
             - { pkg: github.com/hashicorp/memberlist, desc: bucket must not import memberlist }
-            - { pkg: github.com/goccy/go-yaml, desc: parse YAML in bucket/policy }
-            - { pkg: cel.dev/cel-go, desc: evaluate CEL conditions in bucket/policy }
+            - { pkg: github.com/goccy/go-yaml, desc: parse YAML in internal/policy }
+            - { pkg: cel.dev/cel-go, desc: evaluate CEL conditions in internal/policy }
         policy:
           list-mode: lax
           files: ["**/bucket/policy/**", "!$test"]
@@ -97,7 +97,7 @@ linters:
             - { pkg: github.com/noriahq/noria/e2e, desc: lower layers must not import e2e }
             - { pkg: google.golang.org/grpc, desc: gRPC code belongs in transport }
             - { pkg: github.com/prometheus, desc: Prometheus code belongs in transport/metrics }
-            - { pkg: go.opentelemetry.io, desc: OpenTelemetry code belongs in transport/traces }
+            - { pkg: go.opentelemetry.io, desc: OpenTelemetry code belongs in cmd/noria/internal/traces }
         transport:
           list-mode: lax
           files: ["**/transport/**", "!$test"]

@@ -25,10 +25,10 @@ REAL_CLOCK = $(GOTEST) -count=1 -timeout 60m -p 1 -parallel 3
 # The packages whose quick tests the gate repeats under the race detector. It covers the bucket store through ./cluster, and the
 # gateway through the realtime tier. Their own tests are in `make race-all`.
 RACE_PACKAGES := ./cluster ./cluster/lease ./cluster/gossip ./cluster/internal/... ./cluster/limiter ./cluster/schedule \
-	./transport/admit ./transport/client ./transport/gateway/internal/resolver ./transport/noria ./transport/peer/... ./transport/shed
+	./internal/admit ./transport/client ./internal/gateway/resolver ./transport/noria ./transport/peer/... ./internal/port/shed
 
 # Matches the packages that never need the race detector: they have no concurrency, or only run other programs.
-NO_RACE_PACKAGES := /(bucket|bucket/policy|cluster/core|cluster/internal/deployment|e2e|e2e/(contract|install|interop|manual))$$
+NO_RACE_PACKAGES := /(bucket|internal/policy|cluster/internal/core|cluster/internal/deployment|e2e|e2e/(contract|install|interop|manual))$$
 
 # The tests that `make e2e-race` runs against a noria binary with the race detector.
 RACE_SCENARIOS := ^Test(ChaosFaults|CheckAll.*|Client|JoinAndLeaveUnderLoad|Reload|RollingUpgrade|SecureFleet|Steady|TokensThroughChange)$$
@@ -172,7 +172,7 @@ fresh: ## Simulations and property tests with a new SEED.
 	@$(MAKE) sim FROM=$(SEED) SEEDS=200
 	@$(MAKE) scenarios FROM=$(SEED) SCRIPTS=100
 	TEST_TIER=slow RAPID_SEED=$(SEED) $(WITH_TOOLS) $(SIMULATED) -count=1 ./...
-	TEST_TIER=realtime $(REAL_CLOCK) ./transport/gateway -run '^TestMatrix$$' -matrix-seed $(SEED)
+	TEST_TIER=realtime $(REAL_CLOCK) ./internal/gateway -run '^TestMatrix$$' -matrix-seed $(SEED)
 
 .PHONY: modules
 modules: deploy-check tool-gofumpt ## The other modules (comparison, examples, manifests), the purego build tag, and other platforms.
@@ -180,7 +180,7 @@ modules: deploy-check tool-gofumpt ## The other modules (comparison, examples, m
 	CGO_ENABLED=0 GOOS=linux GOARCH=arm $(GO) build -trimpath -buildvcs=false ./cmd/noria ./transport/...
 	GOOS=darwin $(GO) vet ./...
 	GOOS=windows $(GO) vet ./...
-	TEST_TIER=slow,realtime $(GOTEST) -p 1 -tags purego ./bucket ./cluster/gossip ./transport/socket ./transport/peer
+	TEST_TIER=slow,realtime $(GOTEST) -p 1 -tags purego ./bucket ./cluster/gossip ./internal/port/socket ./transport/peer
 	cd e2e/compare && GOWORK=off $(GO) vet ./... && GOWORK=off $(GOTEST) -count=1 ./...
 	cd transport/noria/examples && GOWORK=off $(GO) vet ./... && GOWORK=off $(GOTEST) -count=1 ./...
 
@@ -190,7 +190,7 @@ deploy-check: ## Validate the manifests, chart, image, Compose file and systemd 
 
 .PHONY: sim
 sim: ## Simulate SEEDS clusters, starting at seed FROM, with crashes, network partitions and handoffs.
-	TEST_TIER=all $(SIMULATED) -count=1 -timeout 0 ./cluster/core -run TestSim -skip Planted \
+	TEST_TIER=all $(SIMULATED) -count=1 -timeout 0 ./cluster/internal/core -run TestSim -skip Planted \
 		-seeds $(SEEDS) -pair-seeds $$(($(SEEDS) / 5)) -saved-seeds $$(($(SEEDS) / 30)) -leave-seeds $$(($(SEEDS) / 15)) \
 		-join-seeds $$(($(SEEDS) / 5)) -promotion-seeds $$(($(SEEDS) / 5)) -overlap-seeds $$(($(SEEDS) / 5)) \
 		-slow-seeds $(SEEDS) -wave-seeds $(SEEDS) -from $(FROM)

@@ -11,9 +11,9 @@ import (
 	"github.com/hashicorp/memberlist"
 
 	"github.com/noriahq/noria/cluster/gossip"
+	"github.com/noriahq/noria/cluster/internal/snapshot"
 	"github.com/noriahq/noria/cluster/internal/timing"
 	"github.com/noriahq/noria/cluster/protocol"
-	"github.com/noriahq/noria/cluster/snapshot"
 	"github.com/noriahq/noria/ring"
 )
 

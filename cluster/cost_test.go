@@ -8,10 +8,10 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/store"
-	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/cost"
+	"github.com/noriahq/noria/internal/testkit/testtier"
 )
 
 func TestMemoryMatchesCostModel(t *testing.T) {

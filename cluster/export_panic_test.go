@@ -1,6 +1,6 @@
 package cluster
 
-import "github.com/noriahq/noria/cluster/core"
+import "github.com/noriahq/noria/cluster/internal/core"
 
 // PlantNoStore plants a bug: the core panics at its next tick, with its lock held.
 func (n *Node) PlantNoStore() { n.driver.Inspect(func(c *core.Core) { c.Store = nil }) }

@@ -10,9 +10,9 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
+	"github.com/noriahq/noria/internal/testkit/testtier"
 )
 
 // A host failover keeps its bound however long gossip takes. Here gossip never drops the holder,

@@ -10,9 +10,9 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/store"
-	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
+	"github.com/noriahq/noria/internal/testkit/testtier"
 )
 
 // Status.Wanted counts partitions assigned to a node but not yet held. Fence is how long a node

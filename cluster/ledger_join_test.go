@@ -8,10 +8,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/internal/reconcile"
 	"github.com/noriahq/noria/cluster/protocol"
+	"github.com/noriahq/noria/internal/testkit/testtier"
 	"github.com/noriahq/noria/ring"
 )
 

@@ -12,9 +12,9 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
+	"github.com/noriahq/noria/internal/testkit/testtier"
 )
 
 // These tests cover the file that stores the ledger, which amend changes. In its test notation,

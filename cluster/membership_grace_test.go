@@ -5,8 +5,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/internal/testkit/testtier"
 )
 
 // A member that gossip declares dead keeps its keys while its streams are active, for up to 30 s.

@@ -8,9 +8,9 @@ import (
 
 	"github.com/noriahq/noria/cluster/gossip"
 	"github.com/noriahq/noria/cluster/internal/advice"
+	"github.com/noriahq/noria/cluster/internal/known"
 	"github.com/noriahq/noria/cluster/internal/members"
 	"github.com/noriahq/noria/cluster/internal/wait"
-	"github.com/noriahq/noria/cluster/known"
 	"github.com/noriahq/noria/ring"
 )
 

@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/clustertest"
+	"github.com/noriahq/noria/internal/testkit/testtier"
 )
 
 var joins = flag.Int("joins", 16, "how often a node joins and leaves in TestJoinsLeakNothing")

@@ -8,10 +8,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/noriahq/noria/cluster/clock"
-
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/cluster/core"
+	"github.com/noriahq/noria/cluster/clock"
+	"github.com/noriahq/noria/cluster/internal/core"
 	"github.com/noriahq/noria/cluster/internal/crash"
 	"github.com/noriahq/noria/cluster/internal/driver"
 	"github.com/noriahq/noria/cluster/internal/peers"

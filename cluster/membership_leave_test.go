@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/internal/testkit/testtier"
 )
 
 // A finishing node is shutting down, but still has requests to complete and settle. bucket.Empty

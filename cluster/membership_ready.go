@@ -10,12 +10,11 @@ import (
 	"sync"
 	"time"
 
-	"github.com/noriahq/noria/cluster/clock"
-
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/cluster/core"
+	"github.com/noriahq/noria/cluster/clock"
 	"github.com/noriahq/noria/cluster/gossip"
 	"github.com/noriahq/noria/cluster/internal/advice"
+	"github.com/noriahq/noria/cluster/internal/core"
 	"github.com/noriahq/noria/cluster/internal/driver"
 	"github.com/noriahq/noria/cluster/internal/election"
 	"github.com/noriahq/noria/cluster/internal/ledgersync"

@@ -8,7 +8,7 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/clock"
-	"github.com/noriahq/noria/cluster/core"
+	"github.com/noriahq/noria/cluster/internal/core"
 	"github.com/noriahq/noria/cluster/internal/holds"
 	"github.com/noriahq/noria/cluster/internal/timing"
 	"github.com/noriahq/noria/ring"

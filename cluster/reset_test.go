@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/protocol"
+	"github.com/noriahq/noria/internal/testkit/testtier"
 )
 
 // atHolderAndElsewhere runs test for a key of node b, which it resets at b or at the third node.

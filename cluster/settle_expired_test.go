@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/bucket/testtier"
+	"github.com/noriahq/noria/internal/testkit/testtier"
 )
 
 // An expired reservation can be settled, once, after its key has moved or was loaded from the journal.

@@ -5,10 +5,10 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/noriahq/noria/cluster/core"
+	"github.com/noriahq/noria/cluster/internal/core"
 	"github.com/noriahq/noria/cluster/internal/persist"
+	"github.com/noriahq/noria/cluster/internal/snapshot"
 	"github.com/noriahq/noria/cluster/protocol"
-	"github.com/noriahq/noria/cluster/snapshot"
 	"github.com/noriahq/noria/ring"
 )
 

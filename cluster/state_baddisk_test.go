@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/internal/testkit/testtier"
 )
 
 // spend charges every test key with sync durability. If a failover loses a bucket, ColdStart

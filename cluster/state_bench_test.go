@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/cluster/snapshot"
+	"github.com/noriahq/noria/cluster/internal/snapshot"
 )
 
 // A histogram has bins about 3% wide.

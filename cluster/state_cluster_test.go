@@ -8,10 +8,10 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/snapshot"
+	"github.com/noriahq/noria/cluster/internal/snapshot"
+	"github.com/noriahq/noria/internal/testkit/testtier"
 )
 
 // As a ColdStart rule, bucket.Empty rejects keys whose buckets were lost, so a loss cannot pass

@@ -10,10 +10,10 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/known"
+	"github.com/noriahq/noria/cluster/internal/known"
+	"github.com/noriahq/noria/internal/testkit/testtier"
 )
 
 // Each directory is named after the commit whose three nodes wrote it, in the first 18 simulated

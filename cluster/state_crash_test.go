@@ -14,10 +14,10 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/snapshot"
+	"github.com/noriahq/noria/cluster/internal/snapshot"
+	"github.com/noriahq/noria/internal/testkit/testtier"
 )
 
 // A partition is unknown if a failover lost its buckets. ColdStart then decides: bucket.Empty

@@ -9,7 +9,7 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/snapshot"
+	"github.com/noriahq/noria/cluster/internal/snapshot"
 )
 
 // lastWritten opens a copy of the latest snapshot, because the node holds the lock.

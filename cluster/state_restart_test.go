@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/bucket/testtier"
+	"github.com/noriahq/noria/internal/testkit/testtier"
 )
 
 // A claim is a node's request for the partitions assigned to it. bucket.Empty rejects keys whose

@@ -7,7 +7,7 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/core"
+	"github.com/noriahq/noria/cluster/internal/core"
 )
 
 // Moved counts partitions by cause: new (Founded), handoff (HandedOver, TakenIn), and failover with

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/bucket/testtier"
+	"github.com/noriahq/noria/internal/testkit/testtier"
 )
 
 // A holder with a bad disk steps down: it gives up its partitions until the repair. bucket.Empty

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/clustertest"
+	"github.com/noriahq/noria/internal/testkit/testtier"
 )
 
 // A holder with a bad disk or link steps down by giving up its partitions. bucket.Empty rejects

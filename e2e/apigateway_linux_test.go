@@ -10,9 +10,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/noriahq/noria/bucket/testtier"
-	"github.com/noriahq/noria/e2e/harness"
-	"github.com/noriahq/noria/e2e/transcript"
+	"github.com/noriahq/noria/e2e/internal/harness"
+	"github.com/noriahq/noria/e2e/internal/transcript"
+	"github.com/noriahq/noria/internal/testkit/testtier"
 )
 
 // machineScript is a machine's init process. It isolates the host name and installation

@@ -8,8 +8,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/noriahq/noria/e2e/harness"
-	"github.com/noriahq/noria/e2e/internal/launch"
+	"github.com/noriahq/noria/e2e/internal/harness"
+	"github.com/noriahq/noria/internal/chaos/launch"
 )
 
 var startBudgets = flag.Int("budgets", 1_000_000, "number of budgets in BenchmarkStartWithBudgets")

@@ -15,10 +15,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/noriahq/noria/bucket/money"
-	"github.com/noriahq/noria/bucket/testtier"
-	"github.com/noriahq/noria/e2e/harness"
-	"github.com/noriahq/noria/e2e/internal/launch"
+	"github.com/noriahq/noria/e2e/internal/harness"
+	"github.com/noriahq/noria/internal/chaos/launch"
+	"github.com/noriahq/noria/internal/money"
+	"github.com/noriahq/noria/internal/testkit/testtier"
 )
 
 // The last dollar buys 10,000 output tokens; the first 100 streams want about 30,000.

@@ -17,11 +17,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/noriahq/noria/e2e/harness"
-	"github.com/noriahq/noria/e2e/internal/launch"
-	"github.com/noriahq/noria/e2e/internal/loadgen"
-	"github.com/noriahq/noria/transport/callers"
-	"github.com/noriahq/noria/transport/gateway/identity"
+	"github.com/noriahq/noria/e2e/internal/harness"
+	"github.com/noriahq/noria/internal/admin/callers"
+	"github.com/noriahq/noria/internal/admit/identity"
+	"github.com/noriahq/noria/internal/chaos/launch"
+	"github.com/noriahq/noria/internal/chaos/loadgen"
 )
 
 const ordinaryLimits = `

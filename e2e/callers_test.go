@@ -14,9 +14,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/noriahq/noria/bucket/testtier"
-	"github.com/noriahq/noria/e2e/harness"
-	"github.com/noriahq/noria/transport/callers"
+	"github.com/noriahq/noria/e2e/internal/harness"
+	"github.com/noriahq/noria/internal/admin/callers"
+	"github.com/noriahq/noria/internal/testkit/testtier"
 )
 
 // A webClient sends requests to gateways and admin ports. It is safe for concurrent use.

@@ -10,9 +10,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/noriahq/noria/bucket/testtier"
-	"github.com/noriahq/noria/e2e/chaos"
-	"github.com/noriahq/noria/e2e/harness"
+	"github.com/noriahq/noria/e2e/internal/harness"
+	"github.com/noriahq/noria/internal/chaos"
+	"github.com/noriahq/noria/internal/testkit/testtier"
 )
 
 func TestChaosSteady(t *testing.T) {

@@ -11,9 +11,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/noriahq/noria/bucket/testtier"
-	"github.com/noriahq/noria/e2e/harness"
-	"github.com/noriahq/noria/e2e/transcript"
+	"github.com/noriahq/noria/e2e/internal/harness"
+	"github.com/noriahq/noria/e2e/internal/transcript"
+	"github.com/noriahq/noria/internal/testkit/testtier"
 )
 
 // buildShop builds the embedding guide's service in dir, with the main function of the chaos guide.

@@ -10,9 +10,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/noriahq/noria/bucket/testtier"
-	"github.com/noriahq/noria/e2e/harness"
-	"github.com/noriahq/noria/transport/clusteradmin"
+	"github.com/noriahq/noria/e2e/internal/harness"
+	"github.com/noriahq/noria/internal/admin/clusteradmin"
+	"github.com/noriahq/noria/internal/testkit/testtier"
 )
 
 // A sync quota stays spent if one node crashes while another leaves.

@@ -18,7 +18,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/encoding/protojson"
 
-	"github.com/noriahq/noria/e2e/harness"
+	"github.com/noriahq/noria/e2e/internal/harness"
 	"github.com/noriahq/noria/transport/gubernatorpb"
 )
 

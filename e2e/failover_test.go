@@ -11,9 +11,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/noriahq/noria/bucket/testtier"
-	"github.com/noriahq/noria/e2e/harness"
-	"github.com/noriahq/noria/e2e/oracle"
+	"github.com/noriahq/noria/e2e/internal/harness"
+	"github.com/noriahq/noria/internal/chaos/oracle"
+	"github.com/noriahq/noria/internal/testkit/testtier"
 )
 
 // Checks of a frozen node's keys wait for failover instead of being rejected. Other keys are unaffected.

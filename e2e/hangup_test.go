@@ -8,8 +8,8 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/noriahq/noria/bucket/testtier"
-	"github.com/noriahq/noria/e2e/harness"
+	"github.com/noriahq/noria/e2e/internal/harness"
+	"github.com/noriahq/noria/internal/testkit/testtier"
 )
 
 // A node survives SIGHUP, while a demo cluster stops gracefully.

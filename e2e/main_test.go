@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/noriahq/noria/e2e/harness"
+	"github.com/noriahq/noria/e2e/internal/harness"
 )
 
 var steadyFor = flag.Duration("steady", 10*time.Second, "how long steady limits are watched")

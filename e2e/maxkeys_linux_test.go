@@ -5,8 +5,8 @@ import (
 	"os"
 	"testing"
 
-	"github.com/noriahq/noria/bucket/testtier"
-	"github.com/noriahq/noria/e2e/harness"
+	"github.com/noriahq/noria/e2e/internal/harness"
+	"github.com/noriahq/noria/internal/testkit/testtier"
 )
 
 // takeFromNewKeys takes one token from each of count keys, and stops at the first error.

@@ -8,8 +8,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/noriahq/noria/bucket/testtier"
-	"github.com/noriahq/noria/cluster/clustertest/planted"
+	"github.com/noriahq/noria/internal/testkit/planted"
+	"github.com/noriahq/noria/internal/testkit/testtier"
 )
 
 var soak = flag.Bool("soak", false, "run the tests that take minutes too")
@@ -39,7 +39,7 @@ func TestChaosFindsPlantedBugs(t *testing.T) {
 	if err := os.WriteFile(plan, []byte(plantedPlan), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	overlay, err := planted.Overlay("../cluster/core", dir)
+	overlay, err := planted.Overlay("../cluster/internal/core", dir)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -47,7 +47,7 @@ func TestChaosFindsPlantedBugs(t *testing.T) {
 		t.Run(bug, func(t *testing.T) {
 			binary := filepath.Join(dir, "noria-"+bug)
 			build := exec.CommandContext(t.Context(), "go", "build", "-overlay", overlay,
-				"-ldflags", "-X github.com/noriahq/noria/cluster/core.plantedBug="+bug, "-o", binary, "../cmd/noria")
+				"-ldflags", "-X github.com/noriahq/noria/cluster/internal/core.plantedBug="+bug, "-o", binary, "../cmd/noria")
 			if out, err := build.CombinedOutput(); err != nil {
 				t.Fatalf("%v: %v\n%s", build, err, out)
 			}

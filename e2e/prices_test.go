@@ -9,8 +9,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/noriahq/noria/bucket/testtier"
-	"github.com/noriahq/noria/e2e/harness"
+	"github.com/noriahq/noria/e2e/internal/harness"
+	"github.com/noriahq/noria/internal/testkit/testtier"
 )
 
 // The operator learns of missing and invalid multipliers, and of an import that would not load.

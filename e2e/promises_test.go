@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/noriahq/noria/e2e/harness"
+	"github.com/noriahq/noria/e2e/internal/harness"
 )
 
 func readGuaranteesPage(t *testing.T) (page, root string) {

@@ -10,10 +10,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/noriahq/noria/bucket/money"
-	"github.com/noriahq/noria/bucket/testtier"
-	"github.com/noriahq/noria/e2e/harness"
-	"github.com/noriahq/noria/transport/callers"
+	"github.com/noriahq/noria/e2e/internal/harness"
+	"github.com/noriahq/noria/internal/admin/callers"
+	"github.com/noriahq/noria/internal/money"
+	"github.com/noriahq/noria/internal/testkit/testtier"
 )
 
 // startWithTeams starts a cluster in which each team has a budget of $20, and team number i has spent (i+1) * $0.0001.

@@ -12,9 +12,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/noriahq/noria/bucket/testtier"
 	model "github.com/noriahq/noria/cluster/cost"
-	"github.com/noriahq/noria/e2e/harness"
+	"github.com/noriahq/noria/e2e/internal/harness"
+	"github.com/noriahq/noria/internal/testkit/testtier"
 )
 
 // With three holders among nine nodes, quotas stay exact and nodes connect only to holders.

@@ -8,9 +8,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/noriahq/noria/bucket/testtier"
-	"github.com/noriahq/noria/e2e/harness"
-	"github.com/noriahq/noria/transport/callers"
+	"github.com/noriahq/noria/e2e/internal/harness"
+	"github.com/noriahq/noria/internal/admin/callers"
+	"github.com/noriahq/noria/internal/testkit/testtier"
 	"github.com/noriahq/noria/transport/noriapb"
 )
 

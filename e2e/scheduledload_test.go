@@ -15,8 +15,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/noriahq/noria/e2e/harness"
-	"github.com/noriahq/noria/e2e/internal/launch"
+	"github.com/noriahq/noria/e2e/internal/harness"
+	"github.com/noriahq/noria/internal/chaos/launch"
 )
 
 // The routes calls, tokens and slots each have one shared limit, which admits scarceRate streams per second.

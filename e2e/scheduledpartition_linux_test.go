@@ -11,8 +11,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/noriahq/noria/bucket/testtier"
-	"github.com/noriahq/noria/e2e/harness"
+	"github.com/noriahq/noria/e2e/internal/harness"
+	"github.com/noriahq/noria/internal/testkit/testtier"
 )
 
 // Each of three gateways is partitioned in turn, so every scheduler and bucket loses its holder

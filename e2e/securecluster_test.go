@@ -17,8 +17,8 @@ import (
 	"google.golang.org/grpc/credentials"
 
 	"github.com/noriahq/noria/cluster"
-	"github.com/noriahq/noria/e2e/harness"
-	"github.com/noriahq/noria/transport/certs"
+	"github.com/noriahq/noria/e2e/internal/harness"
+	"github.com/noriahq/noria/internal/port/certs"
 	"github.com/noriahq/noria/transport/client"
 	"github.com/noriahq/noria/transport/peer"
 )

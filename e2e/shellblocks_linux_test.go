@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/noriahq/noria/bucket/testtier"
+	"github.com/noriahq/noria/internal/testkit/testtier"
 )
 
 // Both setups of the security page form a cluster across machines, on the addresses that it shows.

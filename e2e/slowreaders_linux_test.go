@@ -19,9 +19,8 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/cluster/clock"
-
-	"github.com/noriahq/noria/bucket/testtier"
-	"github.com/noriahq/noria/e2e/harness"
+	"github.com/noriahq/noria/e2e/internal/harness"
+	"github.com/noriahq/noria/internal/testkit/testtier"
 )
 
 // 1,000 concurrent LLM streams complete, half of them to slow readers, while the API keeps serving.

@@ -5,7 +5,7 @@ import (
 	"path/filepath"
 	"testing"
 
-	"github.com/noriahq/noria/e2e/harness"
+	"github.com/noriahq/noria/e2e/internal/harness"
 )
 
 // Three real processes share one quota over HTTP and gRPC. It stays spent when its holder restarts.

@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/bucket/testtier"
-	"github.com/noriahq/noria/e2e/harness"
-	"github.com/noriahq/noria/e2e/oracle"
+	"github.com/noriahq/noria/e2e/internal/harness"
+	"github.com/noriahq/noria/internal/chaos/oracle"
+	"github.com/noriahq/noria/internal/testkit/testtier"
 )
 
 type keyLoad struct {

@@ -15,10 +15,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/noriahq/noria/bucket/testtier"
-	"github.com/noriahq/noria/e2e/harness"
-	"github.com/noriahq/noria/e2e/transcript"
-	"github.com/noriahq/noria/transport/gateway/demo"
+	"github.com/noriahq/noria/e2e/internal/harness"
+	"github.com/noriahq/noria/e2e/internal/transcript"
+	"github.com/noriahq/noria/internal/gateway/demo"
+	"github.com/noriahq/noria/internal/testkit/testtier"
 )
 
 // otherSoftware is set by TestTaskPages in e2e/interop, which finds or installs that software.

@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/noriahq/noria/e2e/harness"
+	"github.com/noriahq/noria/e2e/internal/harness"
 )
 
 // A terminal is a shell whose variables and jobs persist between commands.

@@ -8,9 +8,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/noriahq/noria/e2e/harness"
-	"github.com/noriahq/noria/e2e/internal/loadgen"
-	"github.com/noriahq/noria/transport/callers"
+	"github.com/noriahq/noria/e2e/internal/harness"
+	"github.com/noriahq/noria/internal/admin/callers"
+	"github.com/noriahq/noria/internal/chaos/loadgen"
 )
 
 // BenchmarkUsageAmongMillion measures noria usage on three nodes with a million keys, and its

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/bucket/testtier"
+	"github.com/noriahq/noria/internal/testkit/testtier"
 )
 
 func give(t *testing.T, s *Store, now bucket.Instant, part int, r bucket.Request) (int64, bucket.Decision) {

@@ -8,7 +8,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/bucket/testtier"
+	"github.com/noriahq/noria/internal/testkit/testtier"
 )
 
 // A branchCopy is a partition copy with one quota, and the charges that it includes.

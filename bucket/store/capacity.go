@@ -154,7 +154,7 @@ const (
 const gubernatorNames = 256
 
 // hashName hashes the limit name, the first part of keys from transport/middleware.Key and
-// bucket/policy. It returns 0 for other keys.
+// internal/policy. It returns 0 for other keys.
 func (cp *capacity) hashName(key string) uint64 {
 	if rule := kindOf(key).rules().count; rule != countPerLimit { // apart from the unnamed keys of its limit
 		return maphash.Comparable(cp.seed, rule)

@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/bucket/testtier"
+	"github.com/noriahq/noria/internal/testkit/testtier"
 )
 
 // These tests cover which quotas a full store evicts.

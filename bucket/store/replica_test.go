@@ -9,7 +9,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/bucket/testtier"
+	"github.com/noriahq/noria/internal/testkit/testtier"
 )
 
 // The step "hold" makes a refundable charge, and "freeze" stops and resumes serving the partition,

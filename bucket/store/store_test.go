@@ -9,7 +9,7 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/bucket/testtier"
+	"github.com/noriahq/noria/internal/testkit/testtier"
 )
 
 // Random actions must affect the stores and the reference alike (see machine). "hold" makes a

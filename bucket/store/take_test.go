@@ -7,7 +7,7 @@ import (
 	"unsafe"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/bucket/testtier"
+	"github.com/noriahq/noria/internal/testkit/testtier"
 )
 
 func TestDenyAll(t *testing.T) {

@@ -11,8 +11,8 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/cluster/internal/snapshot"
 	"github.com/noriahq/noria/cluster/protocol"
-	"github.com/noriahq/noria/cluster/snapshot"
 )
 
 // A Cluster runs nodes on one Net. Call its methods from one goroutine in a testing/synctest

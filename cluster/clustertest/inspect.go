@@ -6,7 +6,7 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster"
-	"github.com/noriahq/noria/cluster/core"
+	"github.com/noriahq/noria/cluster/internal/core"
 	"github.com/noriahq/noria/cluster/internal/driver"
 	"github.com/noriahq/noria/ring"
 )

@@ -6,8 +6,8 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/store"
-	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/cluster/cost"
+	"github.com/noriahq/noria/cluster/internal/core"
 	"github.com/noriahq/noria/ring"
 )
 

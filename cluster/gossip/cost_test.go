@@ -10,9 +10,9 @@ import (
 
 	"github.com/hashicorp/memberlist"
 
-	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/cost"
 	"github.com/noriahq/noria/cluster/gossip"
+	"github.com/noriahq/noria/internal/testkit/testtier"
 )
 
 type trafficCounters struct{ packets, bytes, streams, streamed atomic.Int64 }

@@ -12,8 +12,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/gossip"
+	"github.com/noriahq/noria/internal/testkit/testtier"
 )
 
 func withKeys(t *testing.T, plaintext gossip.Plaintext, keys ...[]byte) func(*gossip.Config) {

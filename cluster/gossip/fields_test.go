@@ -8,7 +8,6 @@ import (
 	"github.com/hashicorp/memberlist"
 
 	"github.com/noriahq/noria/cluster/internal/fieldtest"
-	"github.com/noriahq/noria/cluster/internal/tagged"
 	"github.com/noriahq/noria/cluster/protocol"
 )
 
@@ -18,7 +17,7 @@ func TestEveryMetadataFieldIsEncoded(t *testing.T) {
 
 func TestUnknownRequiredFieldIsRejected(t *testing.T) {
 	for _, m := range []meta{{}, {zone: "z"}} {
-		if _, err := parseMeta(tagged.Append(m.encode(), 1000, nil)); !errors.Is(err, protocol.ErrRequiredField) {
+		if _, err := parseMeta(protocol.AppendTagged(m.encode(), 1000, nil)); !errors.Is(err, protocol.ErrRequiredField) {
 			t.Errorf("%+v: %v, want ErrRequiredField", m, err)
 		}
 	}

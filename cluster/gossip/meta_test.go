@@ -7,7 +7,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"pgregory.net/rapid"
 
-	"github.com/noriahq/noria/cluster/internal/tagged"
+	"github.com/noriahq/noria/cluster/protocol"
 )
 
 func TestMetaRoundTripIgnoresTrailingFields(t *testing.T) {
@@ -27,7 +27,7 @@ func TestMetaRoundTripIgnoresTrailingFields(t *testing.T) {
 		if newest := rapid.Uint32().Draw(t, "newest"); newest > m.protocol {
 			m.newest = newest
 		}
-		b := tagged.Append(m.encode(), 999, rapid.SliceOf(rapid.Byte()).Draw(t, "more"))
+		b := protocol.AppendTagged(m.encode(), 999, rapid.SliceOf(rapid.Byte()).Draw(t, "more"))
 		got, err := parseMeta(b)
 		if err != nil {
 			t.Fatalf("parseMeta(%q): %v", b, err)

@@ -6,7 +6,7 @@ import (
 
 	"github.com/hashicorp/memberlist"
 
-	"github.com/noriahq/noria/cluster/internal/tagged"
+	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -17,7 +17,7 @@ func TestStandingRoundTrip(t *testing.T) {
 	} {
 		sent := meta{label: "l", ring: "r", peer: "p:1", clients: "c:1", standing: s, domain: "host-1"}
 		b := sent.encode()
-		if got, err := parseMeta(tagged.Append(b, 999, []byte("a later field"))); err != nil || got != sent {
+		if got, err := parseMeta(protocol.AppendTagged(b, 999, []byte("a later field"))); err != nil || got != sent {
 			t.Errorf("%+v arrives as %+v, %v", sent, got, err)
 		}
 		for size := range b {

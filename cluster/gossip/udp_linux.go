@@ -14,7 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// A directUDP is a UDP socket whose system calls bypass Go's scheduler, as in transport/socket.
+// A directUDP is a UDP socket whose system calls bypass Go's scheduler, as in internal/port/socket.
 // Package net's calls wake sysmon, which costs a third of an idle node's CPU time.
 type directUDP struct {
 	*net.UDPConn

@@ -15,7 +15,7 @@
 //     or response with [ErrRequiredField]. Use that if skipping the field would give a wrong result.
 //  2. Encode it. For an Ask or Answer, edit transport/peerpb/peer.proto, run "make generate", and
 //     extend requestwire.go or responsewire.go in transport/peer. Ledger messages, scheduler messages
-//     and gossip metadata use cluster/internal/tagged. Package core encodes the bodies of OpTell.
+//     and gossip metadata use cluster/protocol. Package core encodes the bodies of OpTell.
 //     Tests named TestEvery...FieldIsEncoded fail until the field is encoded or listed as local.
 //  3. For a required field, raise newestVersion, and send the field only to members that announce that
 //     version in their gossip metadata. Put it in a response only if the request asked for it, because

@@ -7,7 +7,6 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/internal/fieldtest"
-	"github.com/noriahq/noria/cluster/internal/tagged"
 	"github.com/noriahq/noria/cluster/protocol"
 )
 
@@ -68,7 +67,7 @@ func TestUnknownFieldIsSkippedUnlessRequired(t *testing.T) {
 			if m.kind > kindMove { // the whole message is skipped
 				want = nil
 			}
-			batch := tagged.Append(appendMessage(newBatch(false), m), number, []byte("new"))
+			batch := protocol.AppendTagged(appendMessage(newBatch(false), m), number, []byte("new"))
 			binary.BigEndian.PutUint32(batch[2:], uint32(len(batch)-6))
 			if got, _, err := decodeBatch(batch); !errors.Is(err, want) || (len(got) == 1) != (want == nil) {
 				t.Errorf("kind %d with field %d: %d messages, %v, want the error %v", m.kind, number, len(got), err, want)

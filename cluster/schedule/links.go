@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/cluster/internal/tagged"
+	"github.com/noriahq/noria/cluster/protocol"
 )
 
 const (
@@ -119,7 +119,7 @@ func (ls *links) onReply(l *link, reply []byte, err error) {
 	if len(reply) < replyBytes {
 		err = cmp.Or(err, errMalformed)
 	} else {
-		err = cmp.Or(err, tagged.Read(reply[replyBytes:], l.readField))
+		err = cmp.Or(err, protocol.ReadTagged(reply[replyBytes:], l.readField))
 	}
 	wasUp := l.err == nil
 	l.isSending, l.err = false, err
@@ -194,5 +194,5 @@ func (s *Service) Receive(from string, body []byte) ([]byte, error) {
 			s.deliver(l.node, m)
 		}
 	})
-	return tagged.Append(reply, fieldWide, nil), nil
+	return protocol.AppendTagged(reply, fieldWide, nil), nil
 }

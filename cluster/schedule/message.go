@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/cluster/internal/tagged"
+	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/cluster/schedule/internal/order"
 )
 
@@ -83,10 +83,10 @@ func appendMessage(batch []byte, m *message) []byte {
 
 func appendFields(b []byte, call *order.Call) []byte {
 	if call.Affinity != 0 {
-		b = tagged.Append(b, fieldAffinity, binary.BigEndian.AppendUint64(nil, call.Affinity))
+		b = protocol.AppendTagged(b, fieldAffinity, binary.BigEndian.AppendUint64(nil, call.Affinity))
 	}
 	if call.Model != "" {
-		b = tagged.Append(b, fieldModel, []byte(call.Model))
+		b = protocol.AppendTagged(b, fieldModel, []byte(call.Model))
 	}
 	var standbys []byte
 	for i := range call.Upstreams {
@@ -95,10 +95,10 @@ func appendFields(b []byte, call *order.Call) []byte {
 		}
 	}
 	if standbys != nil {
-		b = tagged.Append(b, fieldStandbys, standbys)
+		b = protocol.AppendTagged(b, fieldStandbys, standbys)
 	}
 	if call.SkipsDown {
-		b = tagged.Append(b, fieldSkipsDown, nil)
+		b = protocol.AppendTagged(b, fieldSkipsDown, nil)
 	}
 	return b
 }
@@ -117,7 +117,7 @@ func decodeBatch(batch []byte) (messages []*message, followsLoss bool, _ error) 
 		if c.isBad {
 			return nil, false, errMalformed
 		}
-		if err := tagged.Read(c.data, m.readField); err != nil {
+		if err := protocol.ReadTagged(c.data, m.readField); err != nil {
 			return nil, false, fmt.Errorf("scheduler message: %w", err)
 		}
 		messages, rest = append(messages, m), rest[end:]

@@ -15,9 +15,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/cluster/gossip"
-	"github.com/noriahq/noria/cluster/internal/pairs"
+	"github.com/noriahq/noria/cluster/internal/core"
 	"github.com/noriahq/noria/cluster/ledger"
 	"github.com/noriahq/noria/ring"
 )
@@ -256,7 +255,7 @@ func (e *Events) AddMembers(old, members []gossip.Member) {
 		}
 		return
 	}
-	for was, is := range pairs.ByID(old, members) {
+	for was, is := range gossip.PairByID(old, members) {
 		switch {
 		case is >= 0:
 		case old[was].Draining:
@@ -265,7 +264,7 @@ func (e *Events) AddMembers(old, members []gossip.Member) {
 			e.addLocked(Event{Kind: EventDead, Member: old[was].ID, Members: size})
 		}
 	}
-	for was, is := range pairs.ByID(old, members) {
+	for was, is := range gossip.PairByID(old, members) {
 		switch {
 		case is < 0:
 		case was < 0:

@@ -10,7 +10,7 @@ import (
 	"regexp"
 	"strings"
 
-	"github.com/noriahq/noria/e2e/internal/launch"
+	"github.com/noriahq/noria/internal/chaos/launch"
 )
 
 func moduleDir(ctx context.Context, path string) (string, error) {

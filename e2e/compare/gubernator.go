@@ -11,7 +11,7 @@ import (
 	"google.golang.org/grpc/mem"
 	"google.golang.org/protobuf/encoding/protowire"
 
-	"github.com/noriahq/noria/e2e/internal/launch"
+	"github.com/noriahq/noria/internal/chaos/launch"
 )
 
 // gubernatorVersion is the version in the module gubernator.

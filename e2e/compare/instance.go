@@ -18,7 +18,7 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster"
-	"github.com/noriahq/noria/e2e/internal/loadgen"
+	"github.com/noriahq/noria/internal/chaos/loadgen"
 	"github.com/noriahq/noria/transport/noria"
 )
 

@@ -16,8 +16,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/noriahq/noria/e2e/internal/launch"
-	"github.com/noriahq/noria/e2e/internal/loadgen"
+	"github.com/noriahq/noria/internal/chaos/launch"
+	"github.com/noriahq/noria/internal/chaos/loadgen"
 )
 
 // llmCommand measures the CPU time and the latency that a gateway with an API key and a dollar

@@ -10,7 +10,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/noriahq/noria/e2e/internal/loadgen"
+	"github.com/noriahq/noria/internal/chaos/loadgen"
 )
 
 // A checkFunc sends one check. It returns an error for any unexpected result.

@@ -5,7 +5,7 @@ import (
 	"math/rand/v2"
 	"time"
 
-	"github.com/noriahq/noria/e2e/internal/loadgen"
+	"github.com/noriahq/noria/internal/chaos/loadgen"
 )
 
 // A candidate is a running system under test.

@@ -12,7 +12,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 
-	"github.com/noriahq/noria/e2e/internal/launch"
+	"github.com/noriahq/noria/internal/chaos/launch"
 	"github.com/noriahq/noria/transport/noriapb"
 )
 

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/noriahq/noria/e2e/internal/launch"
+	"github.com/noriahq/noria/internal/chaos/launch"
 )
 
 const startTimeout = 30 * time.Second

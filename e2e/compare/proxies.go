@@ -6,7 +6,7 @@ import (
 	"net"
 	"strings"
 
-	"github.com/noriahq/noria/e2e/internal/launch"
+	"github.com/noriahq/noria/internal/chaos/launch"
 )
 
 // A proxy is another project's reverse proxy. In config and args, $HOST, $PORT, $UPSTREAM, $DIR and

@@ -8,7 +8,7 @@ import (
 
 	"github.com/redis/rueidis"
 
-	"github.com/noriahq/noria/e2e/internal/launch"
+	"github.com/noriahq/noria/internal/chaos/launch"
 )
 
 // startRedis starts a primary and a replica with mutual TLS and without persistence. It returns the

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/noriahq/noria/e2e/internal/loadgen"
+	"github.com/noriahq/noria/internal/chaos/loadgen"
 )
 
 // A limiter's own cost excludes the load generator's, and includes the pod's share of the servers'.

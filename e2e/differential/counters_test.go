@@ -9,8 +9,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/noriahq/noria/e2e/harness"
-	"github.com/noriahq/noria/e2e/internal/launch"
+	"github.com/noriahq/noria/e2e/internal/harness"
+	"github.com/noriahq/noria/internal/chaos/launch"
 )
 
 // counters are the values of a node's counters and its histograms' sample counts, by name and labels.

@@ -16,9 +16,9 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/noriahq/noria/bucket/testtier"
-	"github.com/noriahq/noria/e2e/harness"
 	"github.com/noriahq/noria/e2e/internal/bypass"
+	"github.com/noriahq/noria/e2e/internal/harness"
+	"github.com/noriahq/noria/internal/testkit/testtier"
 )
 
 const lastRelease = "d8c31b6a8c1498a7fce3e4ddc475d598dd8ae427"

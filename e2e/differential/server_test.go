@@ -19,8 +19,8 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/noriahq/noria/e2e/harness"
 	"github.com/noriahq/noria/e2e/internal/bypass"
+	"github.com/noriahq/noria/e2e/internal/harness"
 )
 
 // An entryPoint is the way in which requests reach Noria.

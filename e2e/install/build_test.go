@@ -17,7 +17,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/noriahq/noria/bucket/testtier"
+	"github.com/noriahq/noria/internal/testkit/testtier"
 )
 
 var releaseFlag = flag.Bool("release", false, "build a release too, which takes minutes")

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/noriahq/noria/bucket/testtier"
+	"github.com/noriahq/noria/internal/testkit/testtier"
 )
 
 // Repository pages use relative links. The release README, which is read elsewhere, uses absolute ones.

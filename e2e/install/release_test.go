@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/noriahq/noria/bucket/testtier"
+	"github.com/noriahq/noria/internal/testkit/testtier"
 )
 
 // compiler replaces Go. The binaries that it builds only print their version, and link no modules.

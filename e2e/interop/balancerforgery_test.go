@@ -17,9 +17,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/noriahq/noria/bucket/testtier"
-	"github.com/noriahq/noria/e2e/harness"
-	"github.com/noriahq/noria/e2e/transcript"
+	"github.com/noriahq/noria/e2e/internal/harness"
+	"github.com/noriahq/noria/e2e/internal/transcript"
+	"github.com/noriahq/noria/internal/testkit/testtier"
 )
 
 // Behind the gateway guide's HAProxy, a client can neither choose its address, nor supply any header
@@ -101,7 +101,7 @@ routes: {api: {upstreams: [%s], limits: [address]}}`, api.URL))
 // the source, so that the test follows the list.
 func trustedHeaders(t *testing.T) (names []string) {
 	t.Helper()
-	const path = "../../transport/gateway/forwarded.go"
+	const path = "../../internal/gateway/forwarded.go"
 	file, err := parser.ParseFile(token.NewFileSet(), path, nil, parser.SkipObjectResolution)
 	if err != nil {
 		t.Fatal(err)

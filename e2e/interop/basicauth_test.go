@@ -18,9 +18,9 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/noriahq/noria/bucket/testtier"
-	"github.com/noriahq/noria/e2e/harness"
-	"github.com/noriahq/noria/transport/gateway/identity"
+	"github.com/noriahq/noria/e2e/internal/harness"
+	"github.com/noriahq/noria/internal/admit/identity"
+	"github.com/noriahq/noria/internal/testkit/testtier"
 )
 
 const basicKey = "test-key-0123456789abcdef0123456789abcdef"

@@ -12,9 +12,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/noriahq/noria/bucket/testtier"
-	"github.com/noriahq/noria/e2e/harness"
 	"github.com/noriahq/noria/e2e/internal/bypass"
+	"github.com/noriahq/noria/e2e/internal/harness"
+	"github.com/noriahq/noria/internal/testkit/testtier"
 )
 
 // A guardedApp is a real server with the handlers and endpoints that package bypass describes.

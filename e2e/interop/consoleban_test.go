@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/noriahq/noria/bucket/testtier"
+	"github.com/noriahq/noria/internal/testkit/testtier"
 )
 
 const banPolicy = `identities: {keys: {}, anonymous: deny}

@@ -8,10 +8,10 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/noriahq/noria/bucket/testtier"
-	"github.com/noriahq/noria/e2e/harness"
-	"github.com/noriahq/noria/transport/gateway/demo"
-	"github.com/noriahq/noria/transport/gateway/identity"
+	"github.com/noriahq/noria/e2e/internal/harness"
+	"github.com/noriahq/noria/internal/admit/identity"
+	"github.com/noriahq/noria/internal/gateway/demo"
+	"github.com/noriahq/noria/internal/testkit/testtier"
 )
 
 const quorumPolicy = `identities: {keys: {}, anonymous: deny}

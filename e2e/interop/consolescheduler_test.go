@@ -6,8 +6,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/noriahq/noria/bucket/testtier"
-	"github.com/noriahq/noria/transport/gateway/identity"
+	"github.com/noriahq/noria/internal/admit/identity"
+	"github.com/noriahq/noria/internal/testkit/testtier"
 )
 
 // Every node's console shows a scheduler. Only admins see its tenants, whose names stay text.

@@ -15,10 +15,10 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
 
-	"github.com/noriahq/noria/bucket/testtier"
-	"github.com/noriahq/noria/e2e/harness"
-	"github.com/noriahq/noria/transport/certs"
-	"github.com/noriahq/noria/transport/rls/xds/xdstest"
+	"github.com/noriahq/noria/e2e/internal/harness"
+	"github.com/noriahq/noria/internal/policy/xds/xdstest"
+	"github.com/noriahq/noria/internal/port/certs"
+	"github.com/noriahq/noria/internal/testkit/testtier"
 )
 
 // gatewayCerts returns a directory of Envoy Gateway's certificates, and the control plane's credentials.

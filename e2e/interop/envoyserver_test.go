@@ -19,8 +19,8 @@ import (
 	"text/template"
 	"time"
 
-	"github.com/noriahq/noria/bucket/testtier"
-	"github.com/noriahq/noria/e2e/harness"
+	"github.com/noriahq/noria/e2e/internal/harness"
+	"github.com/noriahq/noria/internal/testkit/testtier"
 )
 
 // envoyConfig has one listener per set of options. The nodes' addresses are in a separate, watched file.

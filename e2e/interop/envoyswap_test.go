@@ -17,9 +17,9 @@ import (
 	"github.com/miekg/dns"
 	"google.golang.org/grpc"
 
-	"github.com/noriahq/noria/bucket/testtier"
-	"github.com/noriahq/noria/e2e/harness"
-	"github.com/noriahq/noria/transport/rls/xds/xdstest"
+	"github.com/noriahq/noria/e2e/internal/harness"
+	"github.com/noriahq/noria/internal/policy/xds/xdstest"
+	"github.com/noriahq/noria/internal/testkit/testtier"
 )
 
 // A headlessService resolves every name to a Deployment's pods, ready or not.

@@ -8,9 +8,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/noriahq/noria/e2e/harness"
-	"github.com/noriahq/noria/transport/gateway/demo"
-	"github.com/noriahq/noria/transport/gateway/identity"
+	"github.com/noriahq/noria/e2e/internal/harness"
+	"github.com/noriahq/noria/internal/admit/identity"
+	"github.com/noriahq/noria/internal/gateway/demo"
 )
 
 // rules is the policy of the gateway. The tier of a user is the part of the key before the dot.

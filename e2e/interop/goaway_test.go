@@ -14,8 +14,8 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/noriahq/noria/bucket/testtier"
-	"github.com/noriahq/noria/e2e/harness"
+	"github.com/noriahq/noria/e2e/internal/harness"
+	"github.com/noriahq/noria/internal/testkit/testtier"
 )
 
 // http2Nginx is a default nginx with HTTP/2 at %[1]s, in front of the application at %[2]s. It

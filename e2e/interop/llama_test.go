@@ -13,9 +13,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/noriahq/noria/bucket/testtier"
-	"github.com/noriahq/noria/e2e/harness"
-	launcher "github.com/noriahq/noria/e2e/internal/launch"
+	"github.com/noriahq/noria/e2e/internal/harness"
+	launcher "github.com/noriahq/noria/internal/chaos/launch"
+	"github.com/noriahq/noria/internal/testkit/testtier"
 )
 
 // llamaRules charge all calls of llamaUser to one quota.

@@ -8,7 +8,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/noriahq/noria/bucket/testtier"
+	"github.com/noriahq/noria/internal/testkit/testtier"
 )
 
 const llamaSchedulerRules = `

@@ -14,10 +14,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/noriahq/noria/bucket/testtier"
-	"github.com/noriahq/noria/e2e/harness"
-	launcher "github.com/noriahq/noria/e2e/internal/launch"
-	"github.com/noriahq/noria/e2e/transcript"
+	"github.com/noriahq/noria/e2e/internal/harness"
+	"github.com/noriahq/noria/e2e/internal/transcript"
+	launcher "github.com/noriahq/noria/internal/chaos/launch"
+	"github.com/noriahq/noria/internal/testkit/testtier"
 )
 
 // Behind HAProxy with the gateway guide's files, restarting three gateways in turn fails no request.

@@ -5,8 +5,8 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/noriahq/noria/bucket/testtier"
-	"github.com/noriahq/noria/e2e/harness"
+	"github.com/noriahq/noria/e2e/internal/harness"
+	"github.com/noriahq/noria/internal/testkit/testtier"
 )
 
 // With the login guide's policy for forms, users log in to an unmodified Django in Chromium. Five

@@ -6,7 +6,7 @@ import (
 	"os"
 	"testing"
 
-	"github.com/noriahq/noria/e2e/harness"
+	"github.com/noriahq/noria/e2e/internal/harness"
 )
 
 func TestMain(m *testing.M) {

@@ -5,9 +5,8 @@ import (
 	"strconv"
 	"testing"
 
-	"github.com/noriahq/noria/bucket/money"
-	"github.com/noriahq/noria/bucket/testtier"
-	"github.com/noriahq/noria/bucket/usage"
+	"github.com/noriahq/noria/internal/money"
+	"github.com/noriahq/noria/internal/testkit/testtier"
 )
 
 // With the prices of the package genai-prices, generated usage costs what that package computes,
@@ -34,8 +33,8 @@ func TestCostsAgreeWithGenaiPrices(t *testing.T) {
 	}
 	var long, tiered int
 	for _, call := range oracle.Calls {
-		var used usage.Counts
-		for k := range usage.Kinds {
+		var used money.Counts
+		for k := range money.Kinds {
 			used[k] = call.Counts[k.String()]
 		}
 		price, _ := prices.Of(call.Model)

@@ -10,8 +10,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/noriahq/noria/bucket/testtier"
-	launcher "github.com/noriahq/noria/e2e/internal/launch"
+	launcher "github.com/noriahq/noria/internal/chaos/launch"
+	"github.com/noriahq/noria/internal/testkit/testtier"
 )
 
 // A program is a process of other software.

@@ -15,11 +15,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/noriahq/noria/bucket/policy"
-	"github.com/noriahq/noria/bucket/testtier"
-	"github.com/noriahq/noria/e2e/harness"
+	"github.com/noriahq/noria/e2e/internal/harness"
+	"github.com/noriahq/noria/internal/admit/identity"
+	"github.com/noriahq/noria/internal/policy"
+	"github.com/noriahq/noria/internal/testkit/testtier"
 	"github.com/noriahq/noria/transport/auth"
-	"github.com/noriahq/noria/transport/gateway/identity"
 )
 
 const proxyPolicy = `

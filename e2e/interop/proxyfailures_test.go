@@ -18,7 +18,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/noriahq/noria/e2e/harness"
+	"github.com/noriahq/noria/e2e/internal/harness"
 )
 
 // failurePolicy admits one request per hour and address, so that any later one at the app has bypassed it.

@@ -7,8 +7,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/noriahq/noria/e2e/harness"
-	"github.com/noriahq/noria/transport/gateway/identity"
+	"github.com/noriahq/noria/e2e/internal/harness"
+	"github.com/noriahq/noria/internal/admit/identity"
 )
 
 // forgeryPolicy denies one path, one method and one host. It does not list X-Caller-Org, which a

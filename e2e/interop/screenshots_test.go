@@ -15,8 +15,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/noriahq/noria/e2e/harness"
-	"github.com/noriahq/noria/transport/gateway/demo"
+	"github.com/noriahq/noria/e2e/internal/harness"
+	"github.com/noriahq/noria/internal/gateway/demo"
 )
 
 var shots = flag.Bool("shots", false, "take the pictures of the console that the README and the manual show")
@@ -38,7 +38,7 @@ func screenshotPath(t *testing.T, path string) string {
 // TestShot takes the screenshot of the cluster for the README: four gateways with the sample policy
 // under load, one of which has just joined.
 func TestShot(t *testing.T) {
-	dir := screenshotPath(t, "transport/console")
+	dir := screenshotPath(t, "internal/admin/console")
 	upstream := httptest.NewServer(demo.New(demo.Config{}))
 	t.Cleanup(upstream.Close)
 	policy := filepath.Join(t.TempDir(), "noria.yaml")
@@ -66,7 +66,7 @@ func TestShot(t *testing.T) {
 
 // TestShotOfSpend takes the screenshot of budgets for the README.
 func TestShotOfSpend(t *testing.T) {
-	path := screenshotPath(t, "transport/console/console.png")
+	path := screenshotPath(t, "internal/admin/console/console.png")
 	b, _ := openCompany(t)
 	b.do(map[string]any{"do": "theme", "dark": false}, nil)
 	b.do(map[string]any{"do": "shoot", "path": path}, nil)

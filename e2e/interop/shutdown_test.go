@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/noriahq/noria/bucket/testtier"
+	"github.com/noriahq/noria/internal/testkit/testtier"
 )
 
 // If a stopping gateway cuts a stream, client libraries raise an error that says so.

@@ -11,7 +11,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/noriahq/noria/bucket/testtier"
+	"github.com/noriahq/noria/internal/testkit/testtier"
 )
 
 // slicedRules returns a policy for startNode in which each client has a budget for about 200 tokens.

@@ -14,10 +14,10 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/noriahq/noria/bucket/testtier"
-	"github.com/noriahq/noria/e2e/harness"
-	"github.com/noriahq/noria/e2e/transcript"
-	"github.com/noriahq/noria/transport/gateway/demo"
+	"github.com/noriahq/noria/e2e/internal/harness"
+	"github.com/noriahq/noria/e2e/internal/transcript"
+	"github.com/noriahq/noria/internal/gateway/demo"
+	"github.com/noriahq/noria/internal/testkit/testtier"
 )
 
 // The tokens of the admin port.

@@ -5,7 +5,7 @@ import (
 	"os"
 	"testing"
 
-	"github.com/noriahq/noria/bucket/testtier"
+	"github.com/noriahq/noria/internal/testkit/testtier"
 )
 
 // The task pages that need other software work as they are written. TestTasks in e2e follows them.

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/cluster"
-	"github.com/noriahq/noria/transport/internal/capability"
+	"github.com/noriahq/noria/internal/admit/capability"
 )
 
 // NewAdmin returns the admin handler for l's node:

@@ -2,7 +2,7 @@
 //
 // This package is for building servers. Applications use transport/noria.
 //
-// A denial is a normal response. An error means that nothing was decided; transport.FailureOf maps
+// A denial is a normal response. An error means that nothing was decided; failure.Of maps
 // it for callers.
 package api
 
@@ -11,8 +11,8 @@ import (
 	"log/slog"
 	"time"
 
-	"github.com/noriahq/noria/transport/internal/capability"
-	"github.com/noriahq/noria/transport/shed"
+	"github.com/noriahq/noria/internal/admit/capability"
+	"github.com/noriahq/noria/internal/port/shed"
 )
 
 // MaxChecks is the maximum number of checks in one all-or-nothing request.

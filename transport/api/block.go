@@ -7,15 +7,15 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/transport"
-	"github.com/noriahq/noria/transport/internal/capability"
+	"github.com/noriahq/noria/internal/admit/capability"
+	"github.com/noriahq/noria/internal/failure"
 	pb "github.com/noriahq/noria/transport/noriapb"
 )
 
 // block blocks r's key for count times unit. field is the name of count in the request.
 func block(ctx context.Context, l capability.Limiter, r bucket.Request, field string, count int64, unit time.Duration) error {
 	if most := int64(bucket.MaxBan / unit); count < 1 || count > most {
-		return fmt.Errorf("%w: %s is %d; expected 1 to %d. To lift a block, reset the key", transport.ErrRequest, field, count, most)
+		return fmt.Errorf("%w: %s is %d; expected 1 to %d. To lift a block, reset the key", failure.ErrRequest, field, count, most)
 	}
 	return l.Block(ctx, r, time.Duration(count)*unit)
 }
@@ -53,7 +53,7 @@ func (d *decoder) readBlock() (c check, ms int64, err error) {
 		err = d.complete(&c)
 	}
 	if err == nil && d.seen&hasDuration == 0 {
-		err = fmt.Errorf("%w: duration_ms is missing; expected the length of the block in milliseconds", transport.ErrRequest)
+		err = fmt.Errorf("%w: duration_ms is missing; expected the length of the block in milliseconds", failure.ErrRequest)
 	}
 	return c, ms, err
 }

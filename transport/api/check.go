@@ -8,7 +8,7 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/nearest"
-	"github.com/noriahq/noria/transport"
+	"github.com/noriahq/noria/internal/failure"
 )
 
 // A check is one check of a caller's request.
@@ -110,7 +110,7 @@ func validReserve(at checkIndex, r *bucket.Request, text string) error {
 
 func validName(at checkIndex, name string) error {
 	if len(name) > MaxName {
-		return fmt.Errorf("%w: %s has %d bytes; expected at most %d", transport.ErrRequest, at.fieldName("name"), len(name), MaxName)
+		return fmt.Errorf("%w: %s has %d bytes; expected at most %d", failure.ErrRequest, at.fieldName("name"), len(name), MaxName)
 	}
 	return nil
 }
@@ -118,7 +118,7 @@ func validName(at checkIndex, name string) error {
 func validCount(n int) error {
 	switch {
 	case n == 0:
-		return fmt.Errorf("%w: checks is empty; expected 1 to %d checks", transport.ErrRequest, MaxChecks)
+		return fmt.Errorf("%w: checks is empty; expected 1 to %d checks", failure.ErrRequest, MaxChecks)
 	case n > MaxChecks:
 		return tooManyChecks()
 	}
@@ -127,15 +127,15 @@ func validCount(n int) error {
 
 func tooManyChecks() error {
 	return fmt.Errorf("%w: checks has more than %d entries; send checks that need not be atomic in separate requests",
-		transport.ErrRequest, MaxChecks)
+		failure.ErrRequest, MaxChecks)
 }
 
 func unknownField(at checkIndex, name string, known []string) error {
-	return fmt.Errorf("%w: unknown field %q; %s", transport.ErrRequest, at.fieldName(clipText(name)), suggestWord(name, known))
+	return fmt.Errorf("%w: unknown field %q; %s", failure.ErrRequest, at.fieldName(clipText(name)), suggestWord(name, known))
 }
 
 func unknownEnumValue(at checkIndex, field, value string, known []string) error {
-	return fmt.Errorf("%w: %s is %q; %s", transport.ErrRequest, at.fieldName(field), clipText(value), suggestWord(value, known))
+	return fmt.Errorf("%w: %s is %q; %s", failure.ErrRequest, at.fieldName(field), clipText(value), suggestWord(value, known))
 }
 
 // suggestWord lists the known words and suggests the closest match.

@@ -7,7 +7,7 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster"
-	"github.com/noriahq/noria/transport"
+	"github.com/noriahq/noria/internal/failure"
 	pb "github.com/noriahq/noria/transport/noriapb"
 )
 
@@ -87,7 +87,7 @@ func (ls *limitCache) readLimit(at checkIndex, text string, spec *pb.LimitSpec) 
 		return ls.parse(at, text)
 	case text != "":
 		return limitText{}, fmt.Errorf("%w: both %s and %s are set; set only one",
-			transport.ErrRequest, at.fieldName("limit"), at.fieldName("limit_spec"))
+			failure.ErrRequest, at.fieldName("limit"), at.fieldName("limit_spec"))
 	}
 	window, err := windowOf(at, spec.GetWindow())
 	if err != nil {
@@ -107,7 +107,7 @@ func (ls *limitCache) readLimit(at checkIndex, text string, spec *pb.LimitSpec) 
 func windowOf(at checkIndex, w pb.Window) (bucket.Window, error) {
 	if w < 0 || w > math.MaxUint8 || !bucket.Window(w).IsAsked() {
 		return 0, fmt.Errorf("%w: %s is %d; expected 0 to %d, or %d",
-			transport.ErrRequest, at.fieldName("limit_spec.window"), w, pb.Window_WINDOW_CONCURRENCY, pb.Window_WINDOW_SLIDING)
+			failure.ErrRequest, at.fieldName("limit_spec.window"), w, pb.Window_WINDOW_CONCURRENCY, pb.Window_WINDOW_SLIDING)
 	}
 	return bucket.Window(w), nil
 }
@@ -163,7 +163,7 @@ func outcomeOf(o pb.Outcome) (bucket.Outcome, error) {
 }
 
 func unknownEnumNumber(at checkIndex, field string, v int32, n int) error {
-	return fmt.Errorf("%w: %s is %d; expected 0 to %d", transport.ErrRequest, at.fieldName(field), v, n-1)
+	return fmt.Errorf("%w: %s is %d; expected 0 to %d", failure.ErrRequest, at.fieldName(field), v, n-1)
 }
 
 func checkResponse(d *bucket.Decision) *pb.CheckResponse {

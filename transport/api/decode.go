@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/transport"
+	"github.com/noriahq/noria/internal/failure"
 )
 
 // A decoder reads the body of POST /v1/check.
@@ -65,7 +65,7 @@ func (d *decoder) decode() error {
 		return validCount(len(d.checks))
 	case d.seen&hasChecks != 0:
 		return fmt.Errorf("%w: the body mixes checks with the fields of a single check; move those fields into an entry of checks",
-			transport.ErrRequest)
+			failure.ErrRequest)
 	}
 	d.checks = append(d.checks, one)
 	return d.complete(&d.checks[0])

@@ -15,7 +15,7 @@ import (
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/store"
 	"github.com/noriahq/noria/cluster"
-	"github.com/noriahq/noria/transport/internal/capability"
+	"github.com/noriahq/noria/internal/admit/capability"
 )
 
 var update = flag.Bool("update", false, "rewrite the golden files")

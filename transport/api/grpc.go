@@ -11,8 +11,8 @@ import (
 	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/reflection"
 
-	"github.com/noriahq/noria/transport/internal/capability"
-	"github.com/noriahq/noria/transport/internal/flowcontrol"
+	"github.com/noriahq/noria/internal/admit/capability"
+	"github.com/noriahq/noria/internal/port/socket"
 	pb "github.com/noriahq/noria/transport/noriapb"
 )
 
@@ -46,7 +46,7 @@ func NewGRPC(l capability.Limiter, c Config, opts ...grpc.ServerOption) *grpc.Se
 		grpc.WaitForHandlers(true),
 		grpc.NumStreamWorkers(workers),
 	}
-	s := grpc.NewServer(slices.Concat(own, flowcontrol.ServerOptions(), opts)...)
+	s := grpc.NewServer(slices.Concat(own, socket.GRPCServerOptions(), opts)...)
 	checks := &service{
 		limiter:  l,
 		meter:    capability.MeterOr(c.Meter, l),

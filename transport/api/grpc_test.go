@@ -14,8 +14,8 @@ import (
 	"google.golang.org/protobuf/testing/protocmp"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/transport/internal/capability"
-	"github.com/noriahq/noria/transport/internal/grpctest"
+	"github.com/noriahq/noria/internal/admit/capability"
+	"github.com/noriahq/noria/internal/testkit/grpctest"
 	pb "github.com/noriahq/noria/transport/noriapb"
 )
 

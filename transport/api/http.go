@@ -14,10 +14,9 @@ import (
 	"strings"
 	"sync"
 
-	"github.com/noriahq/noria/transport"
-	"github.com/noriahq/noria/transport/internal/capability"
-	"github.com/noriahq/noria/transport/internal/describe"
-	"github.com/noriahq/noria/transport/internal/unchecked"
+	"github.com/noriahq/noria/internal/admit/capability"
+	"github.com/noriahq/noria/internal/failure"
+	"github.com/noriahq/noria/internal/problem"
 )
 
 // The paths of the HTTP API.
@@ -87,7 +86,7 @@ type buffers struct {
 	body     []byte
 	scanner  scanner
 	decoder  decoder
-	applied  []describe.Applied
+	applied  []problem.Applied
 	out      bytes.Buffer
 	response jsonResponse
 }
@@ -113,9 +112,9 @@ func (h *handler) serve(w http.ResponseWriter, r *http.Request) error {
 		}
 	}
 	err := fmt.Errorf("%w: %s; expected POST %s, POST %s or GET %s",
-		transport.ErrNotFound, clipText(r.URL.Path), PathCheck, PathReset, PathStatus)
+		failure.ErrNotFound, clipText(r.URL.Path), PathCheck, PathReset, PathStatus)
 	if r.Method == http.MethodPost { // probably a check; browsers and probes send GET
-		return unchecked.Count(h.meter, err)
+		return capability.Count(h.meter, err)
 	}
 	return err
 }
@@ -126,15 +125,15 @@ func (h *handler) servePost(
 ) error {
 	if r.Method != http.MethodPost {
 		w.Header().Set("Allow", http.MethodPost)
-		return unchecked.Count(h.meter, fmt.Errorf("%w: %s %s; expected POST", transport.ErrMethod, clipText(r.Method), r.URL.Path))
+		return capability.Count(h.meter, fmt.Errorf("%w: %s %s; expected POST", failure.ErrMethod, clipText(r.Method), r.URL.Path))
 	}
 	if err := requireJSON(r.Header); err != nil {
-		return unchecked.Count(h.meter, err)
+		return capability.Count(h.meter, err)
 	}
 	k := h.buffers.Get().(*buffers)
 	defer h.recycle(k)
 	if err := k.readBody(w, r); err != nil {
-		return unchecked.Count(h.meter, err)
+		return capability.Count(h.meter, err)
 	}
 	return serve(h, w, r, k)
 }
@@ -184,14 +183,14 @@ func BodyError(err error, read int) error {
 		return tooLarge()
 	case errors.As(err, &late) && late.Timeout():
 		return fmt.Errorf("%w: timed out after reading %d bytes of the body; send it without pauses, or split the request",
-			transport.ErrSlow, read)
+			failure.ErrSlow, read)
 	}
-	return fmt.Errorf("%w: the body is truncated after %d bytes", transport.ErrRequest, read)
+	return fmt.Errorf("%w: the body is truncated after %d bytes", failure.ErrRequest, read)
 }
 
 func tooLarge() error {
 	return fmt.Errorf("%w: the body exceeds %d bytes; send checks that need not be atomic in separate requests",
-		transport.ErrTooLarge, MaxBody)
+		failure.ErrTooLarge, MaxBody)
 }
 
 const curlContentType = "application/x-www-form-urlencoded"
@@ -202,7 +201,7 @@ const curlContentType = "application/x-www-form-urlencoded"
 // POST, so that type is rejected if Origin is set.
 func requireJSON(h http.Header) error {
 	if coding := h.Get("Content-Encoding"); coding != "" && coding != "identity" {
-		return fmt.Errorf("%w: Content-Encoding is %q; send the body uncompressed", transport.ErrMediaType, clipText(coding))
+		return fmt.Errorf("%w: Content-Encoding is %q; send the body uncompressed", failure.ErrMediaType, clipText(coding))
 	}
 	switch contentType := h.Get("Content-Type"); contentType {
 	case "", "application/json":
@@ -211,21 +210,21 @@ func requireJSON(h http.Header) error {
 		if h.Get("Origin") == "" && h.Get("Sec-Fetch-Site") == "" {
 			return nil
 		}
-		return fmt.Errorf("%w: Content-Type is %q; browsers must send application/json", transport.ErrMediaType, contentType)
+		return fmt.Errorf("%w: Content-Type is %q; browsers must send application/json", failure.ErrMediaType, contentType)
 	default:
 		kind, params, err := mime.ParseMediaType(contentType)
 		if charset := params["charset"]; err == nil && kind == "application/json" &&
 			(charset == "" || strings.EqualFold(charset, "utf-8")) {
 			return nil
 		}
-		return fmt.Errorf("%w: Content-Type is %q; expected application/json", transport.ErrMediaType, clipText(contentType))
+		return fmt.Errorf("%w: Content-Type is %q; expected application/json", failure.ErrMediaType, clipText(contentType))
 	}
 }
 
 func (h *handler) serveCheck(w http.ResponseWriter, r *http.Request, k *buffers) error {
 	d := h.decoderOf(k)
 	if err := d.decode(); err != nil {
-		return unchecked.Count(h.meter, err)
+		return capability.Count(h.meter, err)
 	}
 	return h.respondToChecks(w, r, k)
 }
@@ -243,7 +242,7 @@ func (h *handler) respondToChecks(w http.ResponseWriter, r *http.Request, k *buf
 	}
 	v.setDelayLeft(left)
 	k.fillApplied(&v)
-	describe.WriteHeaders(w.Header(), k.applied)
+	problem.WriteHeaders(w.Header(), k.applied)
 	k.response.fill(d.checks, &v, d.many)
 	encoder := json.NewEncoder(&k.out)
 	encoder.SetEscapeHTML(false)
@@ -251,7 +250,7 @@ func (h *handler) respondToChecks(w http.ResponseWriter, r *http.Request, k *buf
 		return fmt.Errorf("encode the response: %w", err)
 	}
 	status := http.StatusOK
-	if r := &d.checks[v.main].req; describe.IsUnknown(&v.decisions[v.main], &r.Limit, r.OnLost, r.Cost) {
+	if r := &d.checks[v.main].req; problem.IsUnknown(&v.decisions[v.main], &r.Limit, r.OnLost, r.Cost) {
 		status = http.StatusServiceUnavailable
 	} else if !v.allowed {
 		status = http.StatusTooManyRequests
@@ -264,7 +263,7 @@ func (k *buffers) fillApplied(v *verdict) {
 	k.applied = k.applied[:0]
 	for i := range k.decoder.checks {
 		c := &k.decoder.checks[i]
-		k.applied = append(k.applied, describe.Applied{Name: c.label(), Limit: c.req.Limit, Decision: v.decisions[i]})
+		k.applied = append(k.applied, problem.Applied{Name: c.label(), Limit: c.req.Limit, Decision: v.decisions[i]})
 	}
 }
 
@@ -284,7 +283,7 @@ func (h *handler) serveReset(w http.ResponseWriter, r *http.Request, k *buffers)
 func (h *handler) serveStatus(w http.ResponseWriter, r *http.Request) error {
 	if r.Method != http.MethodGet && r.Method != http.MethodHead {
 		w.Header().Set("Allow", "GET, HEAD")
-		return fmt.Errorf("%w: %s %s; expected GET", transport.ErrMethod, clipText(r.Method), r.URL.Path)
+		return fmt.Errorf("%w: %s %s; expected GET", failure.ErrMethod, clipText(r.Method), r.URL.Path)
 	}
 	b, err := json.Marshal(h.limiter.Status())
 	if err != nil {

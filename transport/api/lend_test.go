@@ -14,8 +14,8 @@ import (
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/lease"
 	"github.com/noriahq/noria/cluster/protocol"
-	"github.com/noriahq/noria/transport"
-	"github.com/noriahq/noria/transport/internal/capability"
+	"github.com/noriahq/noria/internal/admit/capability"
+	"github.com/noriahq/noria/internal/failure"
 	pb "github.com/noriahq/noria/transport/noriapb"
 )
 
@@ -68,7 +68,7 @@ func TestLendErrors(t *testing.T) {
 		{"a lost holder", &fakeLender{err: fmt.Errorf("%w: %w", cluster.ErrNotLent, protocol.ErrPeerLost)}, check, codes.FailedPrecondition},
 	} {
 		s := service{limiter: tt.lender, limits: newLimitCache()}
-		if _, err := s.lend(t.Context(), &pb.LendRequest{Check: tt.check}); status.Code(transport.GRPC(err)) != tt.want {
+		if _, err := s.lend(t.Context(), &pb.LendRequest{Check: tt.check}); status.Code(failure.GRPC(err)) != tt.want {
 			t.Errorf("%s: %v, want %v", tt.name, err, tt.want)
 		}
 	}

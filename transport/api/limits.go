@@ -5,7 +5,7 @@ import (
 	"sync"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/transport"
+	"github.com/noriahq/noria/internal/failure"
 )
 
 // maxLimits bounds the cache. A typical service uses only a few limits.
@@ -72,5 +72,5 @@ func cacheLimit[K comparable](mu *sync.RWMutex, m map[K]limitText, k K, v limitT
 }
 
 func missingLimit(at checkIndex) error {
-	return fmt.Errorf(`%w: %s is missing; expected a limit such as "100/s burst 200"`, transport.ErrRequest, at.fieldName("limit"))
+	return fmt.Errorf(`%w: %s is missing; expected a limit such as "100/s burst 200"`, failure.ErrRequest, at.fieldName("limit"))
 }

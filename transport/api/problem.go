@@ -5,17 +5,17 @@ import (
 
 	"google.golang.org/grpc/codes"
 
-	"github.com/noriahq/noria/transport"
-	"github.com/noriahq/noria/transport/internal/problem"
+	"github.com/noriahq/noria/internal/failure"
+	"github.com/noriahq/noria/internal/problem"
 )
 
 // WriteProblem writes the non-nil err as an RFC 9457 problem and returns its Failure. The caller
 // should log failures with Code Internal.
-func WriteProblem(w http.ResponseWriter, r *http.Request, err error) transport.Failure {
+func WriteProblem(w http.ResponseWriter, r *http.Request, err error) failure.Failure {
 	p := problem.Of(err)
 	p.Instance = clipText(r.URL.Path)
 	p.Write(w, r)
-	return transport.FailureOf(err)
+	return failure.Of(err)
 }
 
 // writeProblem also logs internal errors.

@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/transport"
-	"github.com/noriahq/noria/transport/internal/unchecked"
+	"github.com/noriahq/noria/internal/admit/capability"
+	"github.com/noriahq/noria/internal/failure"
 	pb "github.com/noriahq/noria/transport/noriapb"
 )
 
@@ -32,7 +32,7 @@ func (h *handler) serveReservation(w http.ResponseWriter, r *http.Request, k *bu
 	d := h.decoderOf(k)
 	d.reserve, d.slots = ttl, ttl == defaultAcquireTTL
 	if err := d.decode(); err != nil {
-		return unchecked.Count(h.meter, err)
+		return capability.Count(h.meter, err)
 	}
 	return h.respondToChecks(w, r, k)
 }
@@ -63,7 +63,7 @@ func (h *handler) serveSettlement(w http.ResponseWriter, r *http.Request, k *buf
 	d := h.decoderOf(k)
 	s, err := d.readSettlement(withCost)
 	if err != nil {
-		return unchecked.Count(h.meter, err)
+		return capability.Count(h.meter, err)
 	}
 	results, err := h.limiter.Settle(r.Context(), s)
 	if err != nil {
@@ -123,24 +123,24 @@ func (d *decoder) readSettlement(withCost bool) (bucket.Settlement, error) {
 	case s.ID == "":
 		return s, fmt.Errorf("%w: id is missing; expected the ID of the reservation", bucket.ErrID)
 	case withCost && d.seen&(hasCost|hasTTL) == 0:
-		return s, fmt.Errorf("%w: cost is missing; set it to the actual cost, or set ttl_ms to renew the reservation", transport.ErrRequest)
+		return s, fmt.Errorf("%w: cost is missing; set it to the actual cost, or set ttl_ms to renew the reservation", failure.ErrRequest)
 	case d.seen&hasCost != 0 && d.seen&hasTTL != 0:
 		return s, fmt.Errorf("%w: both cost and ttl_ms are set; use cost to settle the reservation, or ttl_ms to renew it",
-			transport.ErrRequest)
+			failure.ErrRequest)
 	}
 	return s, checkSettlement(&s)
 }
 
 func checkSettlement(s *bucket.Settlement) error {
 	if s.Renew > 0 && s.Outcome != bucket.NoOutcome {
-		return fmt.Errorf("%w: a renewal cannot have an outcome; send it with the final cost", transport.ErrRequest)
+		return fmt.Errorf("%w: a renewal cannot have an outcome; send it with the final cost", failure.ErrRequest)
 	}
 	return s.Check()
 }
 
 func readSettlements(ms []*pb.Settlement) ([]bucket.Settlement, error) {
 	if n := len(ms); n == 0 || n > MaxChecks {
-		return nil, fmt.Errorf("%w: %d settlements; expected 1 to %d", transport.ErrRequest, n, MaxChecks)
+		return nil, fmt.Errorf("%w: %d settlements; expected 1 to %d", failure.ErrRequest, n, MaxChecks)
 	}
 	all := make([]bucket.Settlement, len(ms))
 	for i, m := range ms {

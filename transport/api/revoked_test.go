@@ -12,8 +12,8 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
-	"github.com/noriahq/noria/transport/bearer"
-	"github.com/noriahq/noria/transport/internal/grpctest"
+	"github.com/noriahq/noria/internal/port/bearer"
+	"github.com/noriahq/noria/internal/testkit/grpctest"
 	pb "github.com/noriahq/noria/transport/noriapb"
 )
 

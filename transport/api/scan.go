@@ -10,7 +10,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/transport"
+	"github.com/noriahq/noria/internal/failure"
 )
 
 // A scanner reads one JSON text of a known shape. Guessing could limit the wrong key, so invalid
@@ -30,7 +30,7 @@ func (s *scanner) reset(data []byte) {
 }
 
 func (s *scanner) fail(format string, args ...any) error {
-	return fmt.Errorf("%w: %s", transport.ErrRequest, fmt.Sprintf(format, args...))
+	return fmt.Errorf("%w: %s", failure.ErrRequest, fmt.Sprintf(format, args...))
 }
 
 // syntaxError explains err, which occurred in the value named what.

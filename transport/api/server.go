@@ -6,7 +6,7 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/noriahq/noria/transport/internal/ratelog"
+	"github.com/noriahq/noria/internal/ratelog"
 )
 
 // Limits that protect the HTTP server from slow clients.

@@ -10,11 +10,10 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/transport"
-	"github.com/noriahq/noria/transport/internal/capability"
-	"github.com/noriahq/noria/transport/internal/unchecked"
+	"github.com/noriahq/noria/internal/admit/capability"
+	"github.com/noriahq/noria/internal/failure"
+	"github.com/noriahq/noria/internal/port/shed"
 	pb "github.com/noriahq/noria/transport/noriapb"
-	"github.com/noriahq/noria/transport/shed"
 )
 
 // A service implements the gRPC service noria.v1.
@@ -35,7 +34,7 @@ type service struct {
 func (s *service) Check(ctx context.Context, m *pb.CheckRequest) (*pb.CheckResponse, error) {
 	c, err := s.limits.readCheck(single, m)
 	if err != nil {
-		return nil, transport.GRPC(unchecked.Count(s.meter, err))
+		return nil, failure.GRPC(capability.Count(s.meter, err))
 	}
 	d, err := s.limiter.Check(ctx, c.req)
 	if err != nil {
@@ -43,7 +42,7 @@ func (s *service) Check(ctx context.Context, m *pb.CheckRequest) (*pb.CheckRespo
 	}
 	left, err := s.delayer.wait(ctx, d.Delay)
 	if err != nil {
-		return nil, transport.GRPC(err)
+		return nil, failure.GRPC(err)
 	}
 	subtractWait(&d, d.Delay-left)
 	response := checkResponse(&d)
@@ -59,7 +58,7 @@ func (s *service) CheckAll(ctx context.Context, m *pb.CheckAllRequest) (*pb.Chec
 	}
 	left, err := s.delayer.wait(ctx, v.delay)
 	if err != nil {
-		return nil, transport.GRPC(err)
+		return nil, failure.GRPC(err)
 	}
 	v.setDelayLeft(left)
 	return checkAllResponse(&v), nil
@@ -68,7 +67,7 @@ func (s *service) CheckAll(ctx context.Context, m *pb.CheckAllRequest) (*pb.Chec
 func (s *service) checkAll(ctx context.Context, ms []*pb.CheckRequest) (verdict, error) {
 	checks, err := s.limits.readChecks(ms)
 	if err != nil {
-		return verdict{}, unchecked.Count(s.meter, err)
+		return verdict{}, capability.Count(s.meter, err)
 	}
 	return decideAll(ctx, s.limiter, checks)
 }
@@ -80,7 +79,7 @@ func (s *service) Peek(ctx context.Context, m *pb.PeekRequest) (*pb.PeekResponse
 		Key: m.GetKey(), Limit: m.GetLimit(), LimitSpec: m.GetLimitSpec(), OnLost: m.GetOnLost(), Cost: &none,
 	})
 	if err != nil {
-		return nil, transport.GRPC(unchecked.Count(s.meter, err))
+		return nil, failure.GRPC(capability.Count(s.meter, err))
 	}
 	d, err := s.limiter.Check(ctx, c.req)
 	if err != nil {
@@ -100,7 +99,7 @@ func (s *service) Peek(ctx context.Context, m *pb.PeekRequest) (*pb.PeekResponse
 func (s *service) Settle(ctx context.Context, m *pb.SettleRequest) (*pb.SettleResponse, error) {
 	all, err := readSettlements(m.GetSettlements())
 	if err != nil {
-		return nil, transport.GRPC(unchecked.Count(s.meter, err))
+		return nil, failure.GRPC(capability.Count(s.meter, err))
 	}
 	results, err := s.limiter.Settle(ctx, all...)
 	if err != nil {
@@ -117,7 +116,7 @@ func (s *service) Settle(ctx context.Context, m *pb.SettleRequest) (*pb.SettleRe
 // Reset implements pb.NoriaServer.
 func (s *service) Reset(ctx context.Context, m *pb.ResetRequest) (*pb.ResetResponse, error) {
 	if err := validKey(single, m.GetKey()); err != nil {
-		return nil, transport.GRPC(err)
+		return nil, failure.GRPC(err)
 	}
 	if err := s.limiter.Reset(ctx, m.GetKey()); err != nil {
 		return nil, s.convertError(ctx, err)
@@ -133,7 +132,7 @@ func (s *service) Status(context.Context, *pb.StatusRequest) (*pb.StatusResponse
 
 // convertError returns err as a gRPC status, and logs internal errors.
 func (s *service) convertError(ctx context.Context, err error) error {
-	converted := transport.GRPC(err)
+	converted := failure.GRPC(err)
 	if status.Code(converted) == codes.Internal {
 		s.log.ErrorContext(ctx, "cannot decide request", "err", err)
 	}

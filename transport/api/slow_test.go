@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/transport/internal/ratelog"
+	"github.com/noriahq/noria/internal/ratelog"
 )
 
 // WriteTimeout ends a stalled HTTP/2 stream, but not a slow HTTP/1.1 reader.

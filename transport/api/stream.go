@@ -18,10 +18,10 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster"
-	"github.com/noriahq/noria/transport"
-	"github.com/noriahq/noria/transport/bearer"
+	"github.com/noriahq/noria/internal/failure"
+	"github.com/noriahq/noria/internal/port/bearer"
+	"github.com/noriahq/noria/internal/port/shed"
 	pb "github.com/noriahq/noria/transport/noriapb"
-	"github.com/noriahq/noria/transport/shed"
 )
 
 // A stream is one StreamChecks call. It has a reader goroutine, a writer, and one goroutine per request.
@@ -81,7 +81,7 @@ func (st *stream) serve(ctx context.Context) (early bool, err error) {
 	}
 	// Acquiring the whole semaphore drains in-flight requests and prevents new ones.
 	if acquired := st.inFlight.Acquire(context.WithoutCancel(ctx), st.service.inFlight); acquired != nil {
-		return false, transport.GRPC(fmt.Errorf("%w: %w", cluster.ErrClosed, acquired)) // impossible: the context never ends
+		return false, failure.GRPC(fmt.Errorf("%w: %w", cluster.ErrClosed, acquired)) // impossible: the context never ends
 	}
 	st.held.Wait()
 	return early, err
@@ -98,7 +98,7 @@ func (st *stream) read(ctx context.Context) error {
 			return err
 		}
 		if err := st.start(ctx, m); err != nil {
-			return transport.GRPC(err)
+			return failure.GRPC(err)
 		}
 	}
 }
@@ -136,7 +136,7 @@ func growStack(i int64) byte {
 // decide responds to m and releases its weight.
 func (st *stream) decide(ctx context.Context, m *pb.StreamChecksRequest, weight int64) {
 	if !st.gate.Wait(ctx, shed.GRPC, shed.Check) {
-		st.respond(ctx, m.GetSequence(), nil, transport.ErrOverloaded)
+		st.respond(ctx, m.GetSequence(), nil, failure.ErrOverloaded)
 		st.inFlight.Release(weight)
 		return
 	}

@@ -6,9 +6,8 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/transport/internal/capability"
-	"github.com/noriahq/noria/transport/internal/degraded"
-	"github.com/noriahq/noria/transport/internal/describe"
+	"github.com/noriahq/noria/internal/admit/capability"
+	"github.com/noriahq/noria/internal/problem"
 )
 
 // A verdict is the all-or-nothing decision on a request's checks.
@@ -72,7 +71,7 @@ func newVerdict(l capability.Limiter, checks []check, ds bucket.Decisions) verdi
 // decisions rank last.
 func mainIndex(ds bucket.Decisions) (main int) {
 	for i := 1; i < len(ds); i++ {
-		if degraded.Precedes(&ds[i], &ds[main]) {
+		if problem.Precedes(&ds[i], &ds[main]) {
 			main = i
 		}
 	}
@@ -124,10 +123,10 @@ type jsonResponse struct {
 func newJSONResponse(c *check, d *bucket.Decision) jsonResponse {
 	r := jsonResponse{
 		Allowed: d.Allowed, Limit: c.text, Remaining: d.Remaining, Node: d.Node, Source: sourceOf(d).String(), Undecided: d.Undecided,
-		Banned: d.Banned, Reserved: d.Reserved, ResetAfter: describe.Milliseconds(d.ResetAfter), Delay: describe.Milliseconds(d.Delay),
+		Banned: d.Banned, Reserved: d.Reserved, ResetAfter: problem.Milliseconds(d.ResetAfter), Delay: problem.Milliseconds(d.Delay),
 	}
 	if !d.Allowed {
-		r.DeniedBy, r.RetryAfter = c.label(), describe.Milliseconds(d.RetryAfter)
+		r.DeniedBy, r.RetryAfter = c.label(), problem.Milliseconds(d.RetryAfter)
 	}
 	return r
 }
@@ -141,6 +140,6 @@ func (r *jsonResponse) fill(checks []check, v *verdict, many bool) {
 		}
 	}
 	*r = newJSONResponse(&checks[v.main], &v.decisions[v.main])
-	r.RetryAfter, r.Delay, r.Source, r.Checks = describe.Milliseconds(v.retryAfter), describe.Milliseconds(v.delay), v.source.String(), each
+	r.RetryAfter, r.Delay, r.Source, r.Checks = problem.Milliseconds(v.retryAfter), problem.Milliseconds(v.delay), v.source.String(), each
 	r.Reason = v.reason
 }

@@ -16,7 +16,7 @@
 //	Ratelimit: "ip";r=1;t=30
 //	...
 //
-// The status is 200, or 429 with a problem+json body; see describe.WriteHeaders for the headers. It is
+// The status is 200, or 429 with a problem+json body; see problem.WriteHeaders for the headers. It is
 // 400 for an invalid or ambiguous target, 401 for invalid credentials, 404 for an unknown route,
 // and 503 if the request could not be checked or a fail-closed limit (on_lost: deny) has lost its
 // holder. With ?deny=403 denials and rejected targets get 403, for nginx, which turns most other
@@ -48,14 +48,11 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/noriahq/noria/bucket/policy"
-	"github.com/noriahq/noria/transport"
-	"github.com/noriahq/noria/transport/admit"
-	"github.com/noriahq/noria/transport/internal/callerheaders"
-	"github.com/noriahq/noria/transport/internal/capability"
-	"github.com/noriahq/noria/transport/internal/customrejection"
-	"github.com/noriahq/noria/transport/internal/problem"
-	"github.com/noriahq/noria/transport/internal/unchecked"
+	"github.com/noriahq/noria/internal/admit"
+	"github.com/noriahq/noria/internal/admit/capability"
+	"github.com/noriahq/noria/internal/failure"
+	"github.com/noriahq/noria/internal/policy"
+	"github.com/noriahq/noria/internal/problem"
 )
 
 // Path is the sub-request path prefix. The route name follows it.
@@ -146,7 +143,7 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Cache-Control", "no-store")
 	var custom policy.Rejection
 	if p := h.decide(w.Header(), r, &custom); p != nil {
-		if !customrejection.Write(w, r, custom, p) { // some proxies forward it to the client
+		if !admit.WriteCustomRejection(w, r, custom, p) { // some proxies forward it to the client
 			p.Write(w, r)
 		}
 		return
@@ -162,12 +159,12 @@ func (h *Handler) decide(header http.Header, r *http.Request, custom *policy.Rej
 	name, _ := strings.CutPrefix(r.URL.Path, Path)
 	named := rules.authRoutes[name]
 	if named == nil {
-		return h.countUnchecked(transport.ErrNotFound,
+		return h.countUnchecked(failure.ErrNotFound,
 			problem.NoRoute(cmp.Or(rules.unsupported[name], "The policy has no route with that name; expected "+Path+"ROUTE")))
 	}
 	denied, err := deniedStatus(r)
 	if err != nil {
-		return h.countUnchecked(transport.ErrRequest, problem.BadRequest(err.Error()))
+		return h.countUnchecked(failure.ErrRequest, problem.BadRequest(err.Error()))
 	}
 	trusted := rules.Callers.Trusts(r)
 	if !trusted {
@@ -176,9 +173,9 @@ func (h *Handler) decide(header http.Header, r *http.Request, custom *policy.Rej
 	named.warnMissing(r, trusted, h.config.Logger)
 	orig, err := rules.readOriginal(r)
 	if errors.Is(err, errTarget) {
-		return forProxy(h.countUnchecked(transport.ErrRequest, problem.BadRequest(err.Error())), denied)
+		return forProxy(h.countUnchecked(failure.ErrRequest, problem.BadRequest(err.Error())), denied)
 	} else if err != nil {
-		return h.countUnchecked(transport.ErrRequest, problem.BadRequest(err.Error()))
+		return h.countUnchecked(failure.ErrRequest, problem.BadRequest(err.Error()))
 	}
 
 	var q admit.Request
@@ -212,7 +209,7 @@ func (h *Handler) decide(header http.Header, r *http.Request, custom *policy.Rej
 
 // writeIdentity includes empty headers, so that the proxy overwrites those of the client.
 func writeIdentity(header http.Header, p *policy.Policy, route *policy.Route, caller *policy.Caller) {
-	callerheaders.Replace(header, p, route, caller)
+	admit.ReplaceCallerHeaders(header, p, route, caller)
 	for _, name := range p.IdentityHeaders {
 		header.Set(name, header.Get(name))
 	}
@@ -245,6 +242,6 @@ func deniedStatus(r *http.Request) (int, error) {
 // countUnchecked counts a misconfigured proxy's sub-request. No limit was checked, and some proxies
 // fail open.
 func (h *Handler) countUnchecked(cause error, rejection *problem.Problem) *problem.Problem {
-	h.config.Meter.CountUnchecked(unchecked.KindOf(cause), fmt.Errorf("%w: %s", cause, rejection.Detail))
+	h.config.Meter.CountUnchecked(capability.KindOf(cause), fmt.Errorf("%w: %s", cause, rejection.Detail))
 	return rejection
 }

@@ -17,11 +17,11 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/cluster/clustertest"
+	"github.com/noriahq/noria/internal/admit/capability"
+	"github.com/noriahq/noria/internal/admit/identity"
+	"github.com/noriahq/noria/internal/policy"
 	"github.com/noriahq/noria/transport/auth"
-	"github.com/noriahq/noria/transport/gateway/identity"
-	"github.com/noriahq/noria/transport/internal/capability"
 )
 
 func parse(t *testing.T, text string) *policy.Policy {

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"sync/atomic"
 
-	"github.com/noriahq/noria/bucket/policy"
+	"github.com/noriahq/noria/internal/policy"
 )
 
 // A forwardedAttr is an attribute of the original request that the proxy must send in a header.

@@ -8,8 +8,8 @@ import (
 	"net/url"
 	"strings"
 
-	"github.com/noriahq/noria/bucket/policy"
-	"github.com/noriahq/noria/transport/internal/target"
+	"github.com/noriahq/noria/internal/admit/target"
+	"github.com/noriahq/noria/internal/policy"
 )
 
 // Canonical names of the headers that describe the original request.

@@ -7,8 +7,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/noriahq/noria/bucket/policy"
-	"github.com/noriahq/noria/transport/admit"
+	"github.com/noriahq/noria/internal/admit"
+	"github.com/noriahq/noria/internal/policy"
 )
 
 func TestReadOriginal(t *testing.T) {

@@ -10,11 +10,10 @@ import (
 	"strings"
 	"sync/atomic"
 
-	"github.com/noriahq/noria/bucket/policy"
-	"github.com/noriahq/noria/transport/admit"
-	"github.com/noriahq/noria/transport/internal/callerheaders"
-	"github.com/noriahq/noria/transport/internal/problem"
-	"github.com/noriahq/noria/transport/internal/target"
+	"github.com/noriahq/noria/internal/admit"
+	"github.com/noriahq/noria/internal/admit/target"
+	"github.com/noriahq/noria/internal/policy"
+	"github.com/noriahq/noria/internal/problem"
 )
 
 // rules are a policy, prepared for serving requests.
@@ -54,7 +53,7 @@ func (h *Handler) prepareRules(v *admit.Version) (use func(), err error) {
 func (rs *rules) routingOf(r *http.Request, named *policy.Route) (policy.Routing, *problem.Problem) {
 	reroute := func(g policy.Routing, u *url.URL) policy.Routing { return rs.onNamedRoute(g, named, r, u) }
 	to, rejection := target.Validator{Match: matchOriginal, Reroute: reroute}.Validate(rs.Policy, r)
-	switch name := cmp.Or(strings.ToUpper(target.PathHeader(r)), callerheaders.FindAlias(r.Header, rs.Policy)); {
+	switch name := cmp.Or(strings.ToUpper(target.PathHeader(r)), admit.FindHeaderAlias(r.Header, rs.Policy)); {
 	case name != "": // the proxy would pass it on, and replaces only the exact name of an identity header
 		return to.Routing, problem.BadRequest(fmt.Sprintf("The header %q is reserved for the proxy. Send the request without it", name))
 	case rejection != nil:

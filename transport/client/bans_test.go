@@ -14,13 +14,13 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/limiter"
+	"github.com/noriahq/noria/internal/admit/capability"
+	"github.com/noriahq/noria/internal/testkit/grpctest"
+	"github.com/noriahq/noria/internal/testkit/testtier"
 	"github.com/noriahq/noria/transport/api"
 	"github.com/noriahq/noria/transport/client"
-	"github.com/noriahq/noria/transport/internal/capability"
-	"github.com/noriahq/noria/transport/internal/grpctest"
 )
 
 // Try runs an attempt, such as a login, and charges it only if it fails. A block is a manual ban.

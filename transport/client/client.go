@@ -46,19 +46,18 @@ import (
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/limiter"
 	"github.com/noriahq/noria/cluster/protocol"
-	"github.com/noriahq/noria/transport/bearer"
+	"github.com/noriahq/noria/internal/failure"
+	"github.com/noriahq/noria/internal/port/bearer"
+	"github.com/noriahq/noria/internal/port/socket"
 	"github.com/noriahq/noria/transport/internal/alternation"
-	"github.com/noriahq/noria/transport/internal/clienterror"
-	"github.com/noriahq/noria/transport/internal/flowcontrol"
 	pb "github.com/noriahq/noria/transport/noriapb"
-	"github.com/noriahq/noria/transport/socket"
 )
 
 // Errors of a Client. Errors of nodes have a gRPC status.
 var (
 	ErrConfig = errors.New("client configuration")
-	ErrClosed = clienterror.ErrClosed
-	ErrLost   = clienterror.ErrLost // no response, so tokens may have been taken
+	ErrClosed = failure.ErrClosed
+	ErrLost   = failure.ErrLost // no response, so tokens may have been taken
 )
 
 // Config configures a Client. Targets is required.
@@ -155,7 +154,7 @@ func New(c Config) (*Client, error) {
 	if c.Token != "" {
 		own = append(own, grpc.WithPerRPCCredentials(bearer.Credentials{Token: c.Token, Plain: c.TLS == nil}))
 	}
-	own = append(append(own, flowcontrol.DialOptions()...), c.DialOptions...)
+	own = append(append(own, socket.GRPCDialOptions()...), c.DialOptions...)
 	client := &Client{
 		inFlight: semaphore.NewWeighted(int64(c.MaxInFlight)), timeout: c.Timeout, probes: probes, waitQueues: limiter.NewLines(maxWaiting),
 	}
@@ -213,7 +212,7 @@ func (c *Client) Close() error {
 // Errors wrap ErrClosed, ErrLost or ctx's error, or have a gRPC status:
 //   - InvalidArgument: r is invalid.
 //   - Unavailable: no node is reachable.
-//   - ResourceExhausted: overload (see transport.IsOverloaded). It is not retried, because other
+//   - ResourceExhausted: overload (see failure.IsOverloaded). It is not retried, because other
 //     nodes are equally busy.
 //
 // With Config.Degrade, an outage yields a Degraded Decision instead, though a node may have taken

@@ -13,7 +13,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/transport"
+	"github.com/noriahq/noria/internal/failure"
 )
 
 // A fallback decides while no node responds, by each request's OnLost rule: allow, deny, or enforce
@@ -45,7 +45,7 @@ func newFallback(clients int) *fallback { return &fallback{clients: clients} }
 
 // isLost reports whether nodes are unreachable, unresponsive or overloaded.
 func isLost(err error) bool {
-	return transport.IsOverloaded(err) || errors.Is(err, ErrLost) || errors.Is(err, context.DeadlineExceeded) ||
+	return failure.IsOverloaded(err) || errors.Is(err, ErrLost) || errors.Is(err, context.DeadlineExceeded) ||
 		isUnavailable(err) || status.Code(err) == codes.DeadlineExceeded
 }
 

@@ -17,10 +17,10 @@ import (
 	"github.com/noriahq/noria/bucket/store"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/lease"
-	"github.com/noriahq/noria/transport"
+	"github.com/noriahq/noria/internal/admit/capability"
+	"github.com/noriahq/noria/internal/failure"
 	"github.com/noriahq/noria/transport/api"
 	"github.com/noriahq/noria/transport/client"
-	"github.com/noriahq/noria/transport/internal/capability"
 )
 
 // A fakeCluster's nodes share one store and serve the real API.
@@ -62,7 +62,7 @@ func newFakeCluster(t *testing.T, addrs ...string) *fakeCluster {
 }
 
 func (*node) Lend(context.Context, string, lease.Renewal) (lease.Loan, error) {
-	return lease.Loan{}, transport.ErrUnsupported
+	return lease.Loan{}, failure.ErrUnsupported
 }
 
 func (*node) ExplainUnknown() string { return "" }

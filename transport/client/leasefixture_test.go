@@ -12,7 +12,7 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/e2e/oracle"
+	"github.com/noriahq/noria/internal/chaos/oracle"
 	"github.com/noriahq/noria/transport/api"
 	"github.com/noriahq/noria/transport/client"
 	pb "github.com/noriahq/noria/transport/noriapb"

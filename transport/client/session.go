@@ -15,7 +15,7 @@ import (
 	"google.golang.org/grpc/connectivity"
 	"google.golang.org/grpc/status"
 
-	"github.com/noriahq/noria/transport"
+	"github.com/noriahq/noria/internal/failure"
 	pb "github.com/noriahq/noria/transport/noriapb"
 )
 
@@ -268,7 +268,7 @@ func (s *session) deliver(m *pb.StreamChecksResponse) {
 	if e := m.GetError(); e != nil {
 		q.err = withCause(status.Error(codes.Code(e.GetCode()), e.GetMessage()))
 		if codes.Code(e.GetCode()) == codes.ResourceExhausted { // in a stream there is no other reason for this code
-			q.err = transport.Overloaded()
+			q.err = failure.Overloaded()
 		}
 		if codes.Code(e.GetCode()) == codes.DeadlineExceeded && !q.deadline.IsZero() {
 			q.err = context.DeadlineExceeded

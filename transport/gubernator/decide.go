@@ -9,9 +9,9 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/transport"
+	"github.com/noriahq/noria/internal/failure"
+	"github.com/noriahq/noria/internal/problem"
 	pb "github.com/noriahq/noria/transport/gubernatorpb"
-	"github.com/noriahq/noria/transport/internal/degraded"
 )
 
 // Hits are Gubernator's term for a request's cost. A check that timed out waiting for its holder
@@ -35,7 +35,7 @@ func (s *Server) respond(ctx context.Context, now time.Time, m *pb.RateLimitReq)
 	if errors.As(err, new(itemError)) {
 		s.meter.CountUnchecked("bad-limit", errBadLimit)
 	} else {
-		failure := transport.FailureOf(err)
+		failure := failure.Of(err)
 		reason = failure.Detail
 		if failure.Code == codes.Internal {
 			s.log.ErrorContext(ctx, "cannot decide request", "err", err)
@@ -92,7 +92,7 @@ func (s *Server) decide(ctx context.Context, now time.Time, m *pb.RateLimitReq) 
 		return nil, err
 	}
 	if d.Undecided {
-		return nil, transport.ErrUndecided
+		return nil, failure.ErrUndecided
 	}
 	if m.GetAlgorithm() == pb.Algorithm_TOKEN_BUCKET && !d.Degraded && !d.Banned {
 		switch {
@@ -105,7 +105,7 @@ func (s *Server) decide(ctx context.Context, now time.Time, m *pb.RateLimitReq) 
 		}
 	}
 	r.Cost = max(r.Cost, 0)
-	d.Remaining = degraded.Remaining(&r, &d)
+	d.Remaining = problem.Remaining(&r, &d)
 	return responseOf(m, l, &d, now), nil
 }
 
@@ -151,7 +151,7 @@ func (s *Server) check(ctx context.Context, r bucket.Request) (bucket.Decision, 
 	}
 	d, err := s.limiter.Check(ctx, r)
 	if tooMuch {
-		degraded.DenyForever(&d)
+		problem.DenyForever(&d)
 	}
 	return d, err
 }
@@ -201,7 +201,7 @@ func resetTime(l bucket.Limit, d *bucket.Decision, now time.Time) time.Time {
 // checkLock takes cost tokens from m's lock bucket.
 func (s *Server) checkLock(ctx context.Context, m *pb.RateLimitReq, l bucket.Limit, cost int64) (bucket.Decision, error) {
 	r := requestOf(keyAs(kindLock, m), l, cost)
-	ctx, cancel := degraded.WithShadowTimeout(ctx)
+	ctx, cancel := problem.WithShadowTimeout(ctx)
 	defer cancel()
 	return s.meter.CheckUncounted(ctx, r)
 }
@@ -220,7 +220,7 @@ func (s *Server) isLocked(ctx context.Context, m *pb.RateLimitReq, l bucket.Limi
 }
 
 func (s *Server) unlock(ctx context.Context, m *pb.RateLimitReq) {
-	ctx, cancel := degraded.WithShadowTimeout(ctx)
+	ctx, cancel := problem.WithShadowTimeout(ctx)
 	defer cancel()
 	_ = s.limiter.Reset(ctx, keyAs(kindLock, m)) // after an error, the lock ends with its window
 }

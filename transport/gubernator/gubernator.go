@@ -48,9 +48,9 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/noriahq/noria/transport"
+	"github.com/noriahq/noria/internal/admit/capability"
+	"github.com/noriahq/noria/internal/failure"
 	pb "github.com/noriahq/noria/transport/gubernatorpb"
-	"github.com/noriahq/noria/transport/internal/capability"
 )
 
 // MaxRequests is the maximum number of requests in one call.
@@ -76,7 +76,7 @@ func (s *Server) GetRateLimits(ctx context.Context, m *pb.GetRateLimitsReq) (*pb
 	all := m.GetRequests()
 	if len(all) > MaxRequests {
 		s.meter.CountUnchecked("too-large", fmt.Errorf("%w: %d requests in one call; send at most %d",
-			transport.ErrTooLarge, len(all), MaxRequests))
+			failure.ErrTooLarge, len(all), MaxRequests))
 		return nil, status.Errorf(codes.OutOfRange, "Requests.RateLimits list too large; max size is '%d'", MaxRequests)
 	}
 	out := &pb.GetRateLimitsResp{Responses: make([]*pb.RateLimitResp, len(all))}

@@ -17,10 +17,10 @@ import (
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
+	"github.com/noriahq/noria/internal/testkit/grpctest"
 	"github.com/noriahq/noria/transport/api"
 	"github.com/noriahq/noria/transport/gubernator"
 	pb "github.com/noriahq/noria/transport/gubernatorpb"
-	"github.com/noriahq/noria/transport/internal/grpctest"
 )
 
 // inBubble runs test in a synctest bubble, with a client of node a.

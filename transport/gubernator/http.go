@@ -14,7 +14,7 @@ import (
 	"google.golang.org/protobuf/encoding/protojson"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/noriahq/noria/transport"
+	"github.com/noriahq/noria/internal/failure"
 	"github.com/noriahq/noria/transport/api"
 	pb "github.com/noriahq/noria/transport/gubernatorpb"
 )
@@ -83,7 +83,7 @@ func (s *Server) readAndDecide(w http.ResponseWriter, r *http.Request) (*pb.GetR
 
 // errBadBody is logged instead of the decoder's error, which may quote a key.
 var errBadBody = fmt.Errorf("%w: the body of %s is too large, too slow or invalid; see the response for details",
-	transport.ErrRequest, PathGetRateLimits)
+	failure.ErrRequest, PathGetRateLimits)
 
 func readRequests(w http.ResponseWriter, r *http.Request) (*pb.GetRateLimitsReq, error) {
 	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, api.MaxBody))

@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/internal/policy/fit"
 	pb "github.com/noriahq/noria/transport/gubernatorpb"
-	"github.com/noriahq/noria/transport/internal/fit"
 )
 
 // Gubernator's errors for a calendar duration that it does not support.

@@ -14,7 +14,7 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster"
-	"github.com/noriahq/noria/transport/internal/capability"
+	"github.com/noriahq/noria/internal/admit/capability"
 )
 
 // Each entry point labels at most MaxLimits policy limits, because reloads can add any number. Keys

@@ -17,11 +17,11 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/cluster"
-	"github.com/noriahq/noria/transport/internal/capability"
+	"github.com/noriahq/noria/internal/admit/capability"
+	"github.com/noriahq/noria/internal/policy"
+	"github.com/noriahq/noria/internal/policy/descriptors"
 	"github.com/noriahq/noria/transport/metrics"
-	"github.com/noriahq/noria/transport/rls/descriptors"
 )
 
 // A Moment is a snapshot of a node's statistics. A request is Undecided if its holder gave no

@@ -19,7 +19,7 @@ import (
 	dto "github.com/prometheus/client_model/go"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/bucket/testtier"
+	"github.com/noriahq/noria/internal/testkit/testtier"
 	"github.com/noriahq/noria/transport/metrics"
 	"github.com/noriahq/noria/transport/middleware"
 	"github.com/noriahq/noria/transport/middleware/rules"

@@ -9,8 +9,8 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/transport"
-	"github.com/noriahq/noria/transport/internal/unchecked"
+	"github.com/noriahq/noria/internal/admit/capability"
+	"github.com/noriahq/noria/internal/failure"
 )
 
 // LogErrorsTo logs the first check error of each entry point and kind.
@@ -26,7 +26,7 @@ func (w *entryPoint) countError(err error) {
 	if errors.Is(err, bucket.ErrConflict) {
 		err = errConflict
 	}
-	w.CountUnchecked(unchecked.KindOf(err), err)
+	w.CountUnchecked(capability.KindOf(err), err)
 }
 
 // errConflict replaces the limiter's error, which contains the key.
@@ -36,7 +36,7 @@ var errConflict = fmt.Errorf("%w: one call has too many checks, or two limits fo
 // CountUnchecked counts a request that failed without a decision. It logs the first of each kind, so
 // kind must have low cardinality.
 func (w *entryPoint) CountUnchecked(kind string, err error) {
-	code := transport.FailureOf(err).Code
+	code := failure.Of(err).Code
 	n, ok := w.failed.Load(code.String())
 	if !ok {
 		n, _ = w.failed.LoadOrStore(code.String(), new(atomic.Uint64))
@@ -62,7 +62,7 @@ func hintFor(entry string, err error, code codes.Code) string {
 		hint = "raise the bound that the error names, such as --max-keys, or add nodes"
 	case code == codes.Unavailable:
 		hint = "send requests only to nodes that pass /readyz, and look at noria status"
-	case code == codes.ResourceExhausted && !errors.Is(err, transport.ErrTooLarge):
+	case code == codes.ResourceExhausted && !errors.Is(err, failure.ErrTooLarge):
 		hint = "send fewer concurrent requests, or add nodes"
 	case code == codes.DeadlineExceeded:
 		hint = "give the client a longer timeout"

@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/transport"
+	"github.com/noriahq/noria/internal/failure"
 	"github.com/noriahq/noria/transport/metrics"
 )
 
@@ -40,8 +40,8 @@ func TestFirstErrorsAreLogged(t *testing.T) {
 	redis := d.Limiter("redis", scripted{}, nil)
 	for range 3 {
 		_, _ = redis.Check(context.Background(), bucket.Request{Key: "fails"})
-		redis.CountUnchecked("unknown-script", transport.ErrUnsupported)
-		redis.CountUnchecked("unknown-command", transport.ErrUnsupported)
+		redis.CountUnchecked("unknown-script", failure.ErrUnsupported)
+		redis.CountUnchecked("unknown-command", failure.ErrUnsupported)
 		count := d.ErrorCounter("http", scripted{})
 		count(context.Canceled)
 		count(fmt.Errorf("%w: key %q", bucket.ErrConflict, "ann@example.org"))

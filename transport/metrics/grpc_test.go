@@ -7,7 +7,7 @@ import (
 	"google.golang.org/grpc/health"
 	"google.golang.org/grpc/health/grpc_health_v1"
 
-	"github.com/noriahq/noria/transport/internal/grpctest"
+	"github.com/noriahq/noria/internal/testkit/grpctest"
 )
 
 // callHealth checks the health of an unknown service.

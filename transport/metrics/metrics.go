@@ -19,9 +19,9 @@ import (
 
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/schedule"
-	"github.com/noriahq/noria/transport/metrics/figures"
+	"github.com/noriahq/noria/internal/figures"
+	"github.com/noriahq/noria/internal/port/shed"
 	"github.com/noriahq/noria/transport/peer"
-	"github.com/noriahq/noria/transport/shed"
 )
 
 // A Moment is a snapshot of a node. A field is nil if the node does not have that part.

@@ -17,15 +17,15 @@ import (
 	dto "github.com/prometheus/client_model/go"
 	"github.com/prometheus/common/expfmt"
 
-	"github.com/noriahq/noria/bucket/usage"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/gossip"
 	"github.com/noriahq/noria/cluster/schedule"
-	"github.com/noriahq/noria/transport/certs"
+	"github.com/noriahq/noria/internal/figures"
+	"github.com/noriahq/noria/internal/money"
+	"github.com/noriahq/noria/internal/port/certs"
+	"github.com/noriahq/noria/internal/port/shed"
 	"github.com/noriahq/noria/transport/metrics"
-	"github.com/noriahq/noria/transport/metrics/figures"
 	"github.com/noriahq/noria/transport/peer"
-	"github.com/noriahq/noria/transport/shed"
 )
 
 var update = flag.Bool("update", false, "rewrite docs/reference/metrics.md")
@@ -268,7 +268,7 @@ func TestUsageAndUnreported(t *testing.T) {
 }
 
 func TestPageHasKinds(t *testing.T) {
-	for k := range usage.Kinds {
+	for k := range money.Kinds {
 		if !strings.Contains(after, "`"+k.String()+"`") {
 			t.Errorf("the page does not explain the kind %s", k)
 		}

@@ -4,8 +4,8 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/cluster"
-	"github.com/noriahq/noria/transport/certs"
-	"github.com/noriahq/noria/transport/shed"
+	"github.com/noriahq/noria/internal/port/certs"
+	"github.com/noriahq/noria/internal/port/shed"
 )
 
 // These tables define metrics that read from a Moment, a snapshot of the node. The ledger is the

@@ -4,7 +4,7 @@ import (
 	"cmp"
 	"strconv"
 
-	"github.com/noriahq/noria/transport/metrics/figures"
+	"github.com/noriahq/noria/internal/figures"
 )
 
 // thresholdsTable returns the metrics about alerts that fire when a key has spent a percentage of

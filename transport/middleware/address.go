@@ -8,7 +8,7 @@ import (
 
 	"golang.org/x/net/http/httpguts"
 
-	"github.com/noriahq/noria/transport/internal/clientip"
+	"github.com/noriahq/noria/internal/admit/clientip"
 )
 
 // ByIP returns a KeyFunc whose key is the client's address, such as 192.0.2.1. An IPv6 /64 counts

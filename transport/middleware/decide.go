@@ -14,12 +14,11 @@ import (
 	"google.golang.org/grpc/status"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/transport"
-	"github.com/noriahq/noria/transport/internal/clienterror"
-	"github.com/noriahq/noria/transport/internal/problem"
-	"github.com/noriahq/noria/transport/internal/ratelog"
-	"github.com/noriahq/noria/transport/internal/settle"
-	"github.com/noriahq/noria/transport/internal/verdict"
+	"github.com/noriahq/noria/internal/admit/settle"
+	"github.com/noriahq/noria/internal/admit/verdict"
+	"github.com/noriahq/noria/internal/failure"
+	"github.com/noriahq/noria/internal/problem"
+	"github.com/noriahq/noria/internal/ratelog"
 )
 
 // A guard enforces limits through a Checker.
@@ -155,11 +154,11 @@ func undecided(err error) *problem.Problem {
 
 // isTemporary reports whether the cluster is unreachable or busy.
 func isTemporary(err error) bool {
-	if transport.IsOverloaded(err) || errors.Is(err, clienterror.ErrLost) || errors.Is(err, clienterror.ErrClosed) ||
+	if failure.IsOverloaded(err) || errors.Is(err, failure.ErrLost) || errors.Is(err, failure.ErrClosed) ||
 		errors.Is(err, context.DeadlineExceeded) {
 		return true
 	}
-	code := transport.FailureOf(err).Code
+	code := failure.Of(err).Code
 	if s, is := status.FromError(err); is {
 		code = s.Code()
 	}

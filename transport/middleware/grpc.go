@@ -8,9 +8,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/noriahq/noria/transport"
-	"github.com/noriahq/noria/transport/internal/problem"
-	"github.com/noriahq/noria/transport/internal/rpcerror"
+	"github.com/noriahq/noria/internal/failure"
+	"github.com/noriahq/noria/internal/problem"
 )
 
 // GRPCLimits returns the limits, if any, of a call to method ("/package.Service/Method"). Each is a
@@ -84,10 +83,10 @@ func (g *guard) limitsErrorStatus(ctx context.Context, err error) error {
 		return err
 	}
 	g.log(ctx, err)
-	if errors.Is(err, transport.ErrUndecided) {
+	if errors.Is(err, failure.ErrUndecided) {
 		return statusOf(undecided(err))
 	}
 	return status.Error(codes.Internal, faultDetail)
 }
 
-func statusOf(p *problem.Problem) error { return rpcerror.Status(p, p.Detail).Err() }
+func statusOf(p *problem.Problem) error { return problem.GRPCStatus(p, p.Detail).Err() }

@@ -17,7 +17,7 @@ import (
 
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/transport/internal/grpctest"
+	"github.com/noriahq/noria/internal/testkit/grpctest"
 	"github.com/noriahq/noria/transport/middleware"
 )
 

@@ -6,9 +6,8 @@ import (
 	"log/slog"
 	"net/http"
 
-	"github.com/noriahq/noria/transport/internal/problem"
-	"github.com/noriahq/noria/transport/internal/ratelog"
-	"github.com/noriahq/noria/transport/internal/rpcerror"
+	"github.com/noriahq/noria/internal/problem"
+	"github.com/noriahq/noria/internal/ratelog"
 )
 
 // HTTPLimits returns a request's limits, if any, as one Met each. They are charged atomically.
@@ -55,7 +54,7 @@ func (g *guard) admit(w http.ResponseWriter, r *http.Request, limits HTTPLimits,
 	case rejection.Status == problem.ClientGone:
 		w.WriteHeader(rejection.Status)
 	case g.Refuse == nil:
-		if !rpcerror.Write(w, r, rejection) {
+		if !problem.WriteRPC(w, r, rejection) {
 			rejection.WriteUnsized(w, r)
 		}
 	default:

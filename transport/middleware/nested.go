@@ -7,10 +7,10 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/noriahq/noria/transport/internal/verdict"
+	"github.com/noriahq/noria/internal/admit/verdict"
 )
 
-// maxListed is the number of limits that the headers list, as in describe.WriteHeaders.
+// maxListed is the number of limits that the headers list, as in problem.WriteHeaders.
 const maxListed = 10
 
 // writeHeaders merges v's limits with those that outer middleware wrote to h. Layers communicate

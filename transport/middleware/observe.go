@@ -14,9 +14,9 @@ import (
 
 	"github.com/felixge/httpsnoop"
 
-	"github.com/noriahq/noria/transport/internal/problem"
-	"github.com/noriahq/noria/transport/internal/ratelog"
-	"github.com/noriahq/noria/transport/internal/settle"
+	"github.com/noriahq/noria/internal/admit/settle"
+	"github.com/noriahq/noria/internal/problem"
+	"github.com/noriahq/noria/internal/ratelog"
 )
 
 // statusWarnings report mistakes in the use of one middleware that counts by status.

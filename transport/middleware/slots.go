@@ -3,8 +3,8 @@ package middleware
 import (
 	"context"
 
-	"github.com/noriahq/noria/transport/internal/settle"
-	"github.com/noriahq/noria/transport/internal/verdict"
+	"github.com/noriahq/noria/internal/admit/settle"
+	"github.com/noriahq/noria/internal/admit/verdict"
 )
 
 // heldSlots are a running request's reservations under concurrency limits. The zero value has none.

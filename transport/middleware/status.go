@@ -8,9 +8,9 @@ import (
 	"strings"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/bucket/httpstatus"
-	"github.com/noriahq/noria/transport/internal/settle"
-	"github.com/noriahq/noria/transport/internal/verdict"
+	"github.com/noriahq/noria/internal/admit/settle"
+	"github.com/noriahq/noria/internal/admit/verdict"
+	"github.com/noriahq/noria/internal/httpstatus"
 )
 
 // ByStatus returns limits that count only responses with a status in counted, such as "401, 403". A

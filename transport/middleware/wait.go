@@ -13,8 +13,8 @@ import (
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/limiter"
-	"github.com/noriahq/noria/transport"
-	"github.com/noriahq/noria/transport/internal/problem"
+	"github.com/noriahq/noria/internal/failure"
+	"github.com/noriahq/noria/internal/problem"
 )
 
 // A waiter delays a client's requests until the limits allow them.
@@ -152,5 +152,5 @@ func (w *waiter) waitCall(ctx context.Context, method string, limits GRPCLimits)
 	if errors.Is(err, limiter.ErrCrowded) {
 		return status.Error(codes.ResourceExhausted, err.Error())
 	}
-	return transport.GRPC(err)
+	return failure.GRPC(err)
 }

@@ -10,10 +10,10 @@ import (
 	"sync/atomic"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/transport"
-	"github.com/noriahq/noria/transport/internal/clientip"
-	"github.com/noriahq/noria/transport/internal/degraded"
-	"github.com/noriahq/noria/transport/internal/ratelog"
+	"github.com/noriahq/noria/internal/admit/clientip"
+	"github.com/noriahq/noria/internal/failure"
+	"github.com/noriahq/noria/internal/problem"
+	"github.com/noriahq/noria/internal/ratelog"
 	"github.com/noriahq/noria/transport/middleware"
 )
 
@@ -76,7 +76,7 @@ type limitError struct {
 func (e limitError) Error() string { return fmt.Sprintf("LimitOf of rule %q: %v", e.rule, e.cause) }
 
 // Unwrap makes the response 503.
-func (limitError) Unwrap() error { return transport.ErrUndecided }
+func (limitError) Unwrap() error { return failure.ErrUndecided }
 
 // requestFor returns the zero Request if r is unlimited.
 func (a *activeRule) requestFor(r *http.Request) (none bucket.Request, err error) {
@@ -128,7 +128,7 @@ func (a *activeRule) requestIfBlocked(ctx context.Context, key string) (none buc
 	if a.DryRun || a.limit.Window == bucket.Concurrency {
 		return none
 	}
-	ctx, cancel := degraded.WithShadowTimeout(ctx)
+	ctx, cancel := problem.WithShadowTimeout(ctx)
 	defer cancel()
 	r := a.blockRequest(key, a.limit)
 	r.OnLost, r.Durability = bucket.Allow, bucket.Async

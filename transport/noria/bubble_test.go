@@ -8,8 +8,8 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/internal/testkit/testtier"
 	"github.com/noriahq/noria/transport/noria"
 )
 
@@ -69,10 +69,10 @@ func TestLinksConsoleOnRequest(t *testing.T) {
 		t.Fatal(err)
 	}
 	admin, others, _ := strings.Cut(string(out), "\n")
-	if !strings.Contains(admin, "transport/console") || strings.Contains(admin, "cel-go") || strings.Contains(admin, "net/http/pprof") {
+	if !strings.Contains(admin, "internal/admin/console") || strings.Contains(admin, "cel-go") || strings.Contains(admin, "net/http/pprof") {
 		t.Errorf("noriaadmin depends on %s, want the console, but neither CEL nor pprof", admin)
 	}
-	if strings.Contains(others, "transport/console") || strings.Contains(others, "net/http/pprof") {
+	if strings.Contains(others, "internal/admin/console") || strings.Contains(others, "net/http/pprof") {
 		t.Error("package noria or middleware links the console or pprof")
 	}
 }

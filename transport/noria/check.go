@@ -8,7 +8,7 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster"
-	"github.com/noriahq/noria/transport/internal/degraded"
+	"github.com/noriahq/noria/internal/problem"
 )
 
 // A hook is a function from OnDecision or OnDryRun.
@@ -49,7 +49,7 @@ func (f *Fleet) addHook(h hook) {
 }
 
 func (f *Fleet) callHooks(ctx context.Context, hooks []hook, r *bucket.Request, d *bucket.Decision, took time.Duration) {
-	isShadow := !d.Allowed && degraded.IsShadow(ctx)
+	isShadow := !d.Allowed && problem.IsShadow(ctx)
 	toDryRun := isShadow && !d.Undecided
 	toDecision := !isShadow || f.LimitName(r.Key) == "" // metrics count a named one through OnDryRun
 	for _, h := range hooks {

@@ -6,9 +6,7 @@ import (
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/limiter"
-	"github.com/noriahq/noria/transport/internal/describe"
-	"github.com/noriahq/noria/transport/internal/problem"
-	"github.com/noriahq/noria/transport/internal/rpcerror"
+	"github.com/noriahq/noria/internal/problem"
 	"github.com/noriahq/noria/transport/middleware"
 )
 
@@ -73,9 +71,9 @@ func WriteRejection(w http.ResponseWriter, r *http.Request, d Decision) bool {
 	p := problem.Undecided("The request could not be checked against its rate limit. Retry shortly")
 	if !d.Degraded && d.RetryAfter > 0 {
 		p = problem.New("denied", http.StatusTooManyRequests, "Too many requests", "Rate limit exceeded").RetryIn(d.RetryAfter)
-		p.Banned, p.RetryAfterMS = d.Banned, new(describe.Milliseconds(d.RetryAfter))
+		p.Banned, p.RetryAfterMS = d.Banned, new(problem.Milliseconds(d.RetryAfter))
 	}
-	if !rpcerror.Write(w, r, p) {
+	if !problem.WriteRPC(w, r, p) {
 		p.WriteUnsized(w, r)
 	}
 	return true

@@ -18,8 +18,8 @@ import (
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/gossip"
+	"github.com/noriahq/noria/internal/port/certs"
 	"github.com/noriahq/noria/ring"
-	"github.com/noriahq/noria/transport/certs"
 	"github.com/noriahq/noria/transport/peer"
 )
 

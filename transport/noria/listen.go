@@ -15,7 +15,7 @@ import (
 	"strings"
 
 	"github.com/noriahq/noria/cluster"
-	"github.com/noriahq/noria/cluster/discover"
+	"github.com/noriahq/noria/internal/discover"
 )
 
 const defaultGossipPort = "7946"

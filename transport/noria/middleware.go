@@ -14,9 +14,8 @@ import (
 	grpcpeer "google.golang.org/grpc/peer"
 
 	"github.com/noriahq/noria/cluster/protocol"
-	"github.com/noriahq/noria/transport/internal/problem"
-	"github.com/noriahq/noria/transport/internal/rpcerror"
-	"github.com/noriahq/noria/transport/internal/verdict"
+	"github.com/noriahq/noria/internal/admit/verdict"
+	"github.com/noriahq/noria/internal/problem"
 	"github.com/noriahq/noria/transport/middleware"
 )
 
@@ -116,7 +115,7 @@ func exceptRPC(onReject rejectFunc) rejectFunc {
 		p := &problem.Problem{
 			Status: why.Status, Title: why.Title, Detail: why.Detail, DeniedBy: why.DeniedBy, Limit: why.Limit, After: why.RetryAfter,
 		}
-		if !rpcerror.Write(w, r, p) {
+		if !problem.WriteRPC(w, r, p) {
 			onReject(w, r, why)
 		}
 	}

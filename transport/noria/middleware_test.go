@@ -18,8 +18,8 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/emptypb"
 
-	"github.com/noriahq/noria/bucket/testtier"
-	"github.com/noriahq/noria/transport/internal/grpctest"
+	"github.com/noriahq/noria/internal/testkit/grpctest"
+	"github.com/noriahq/noria/internal/testkit/testtier"
 	"github.com/noriahq/noria/transport/noria"
 	"github.com/noriahq/noria/transport/noria/noriatest"
 )

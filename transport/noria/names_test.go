@@ -11,8 +11,8 @@ import (
 	"testing"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/limiter"
+	"github.com/noriahq/noria/internal/testkit/testtier"
 	"github.com/noriahq/noria/transport/middleware"
 	"github.com/noriahq/noria/transport/noria"
 )

@@ -8,7 +8,7 @@ import (
 	"net/http"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/transport/internal/degraded"
+	"github.com/noriahq/noria/internal/problem"
 )
 
 // Unlimited is the limit of a tier or plan to which a Rule does not apply. A block still stops its keys.
@@ -80,7 +80,7 @@ type Outage = bucket.OnLost
 const (
 	// PerProcess applies the whole limit in each instance, to buckets that start full. N instances
 	// may thus admit N times the limit. The cluster is not charged for that afterward.
-	PerProcess Outage = degraded.PerProcess
+	PerProcess Outage = problem.PerProcess
 
 	// Share gives each instance a share of the refill, so the limit holds. A share starts empty, so
 	// even a first-time caller gets 429 until it has refilled. Under sliding windows, bans and the

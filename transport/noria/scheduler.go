@@ -13,7 +13,7 @@ import (
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/limiter"
 	"github.com/noriahq/noria/cluster/schedule"
-	"github.com/noriahq/noria/transport"
+	"github.com/noriahq/noria/internal/failure"
 )
 
 // SchedulerConfig configures a Scheduler. All processes should use the same settings for a Name.
@@ -163,7 +163,7 @@ func (l *SchedulerLimit) validate() error {
 // release and the loss of a slot.
 //
 // If the queue is full or the turn would come too late, the error wraps a *schedule.RejectedError,
-// which says when to retry. Other errors wrap ctx's error, transport.ErrRequest for an invalid
+// which says when to retry. Other errors wrap ctx's error, failure.ErrRequest for an invalid
 // call, or an error of Fleet.CheckAll. In all these cases, Run charges nothing and does not call
 // work.
 func (s *Scheduler) Run(ctx context.Context, call Call, work func(ctx context.Context, t *Turn) error) error {
@@ -211,10 +211,10 @@ func (s *Scheduler) resolve(call Call) (schedule.Call, error) {
 		Pool: limiter.Key(config.Name), MaxWaiters: config.MaxWaiting,
 	}
 	if call.Weight < 0 {
-		return c, fmt.Errorf("%w: weight %d, expected 0 or more", transport.ErrRequest, call.Weight)
+		return c, fmt.Errorf("%w: weight %d, expected 0 or more", failure.ErrRequest, call.Weight)
 	}
 	if len(call.Costs) > 0 && len(call.Costs) != len(config.Limits) {
-		return c, fmt.Errorf("%w: %d costs, expected %d, one for each limit", transport.ErrRequest, len(call.Costs), len(config.Limits))
+		return c, fmt.Errorf("%w: %d costs, expected %d, one for each limit", failure.ErrRequest, len(call.Costs), len(config.Limits))
 	}
 	for i, l := range config.Limits {
 		position := strconv.Itoa(i)
@@ -230,7 +230,7 @@ func (s *Scheduler) resolve(call Call) (schedule.Call, error) {
 			most = l.Limit.Burst
 		}
 		if r.Cost < 1 || r.Cost > most {
-			return c, fmt.Errorf("%w: cost %d for %q, expected 1 to %d", transport.ErrRequest, r.Cost, l.Limit, most)
+			return c, fmt.Errorf("%w: cost %d for %q, expected 1 to %d", failure.ErrRequest, r.Cost, l.Limit, most)
 		}
 		c.Demands = append(c.Demands, schedule.Demand{Request: r, Name: position, Estimate: l.Estimate, Learn: l.Learn != ""})
 	}

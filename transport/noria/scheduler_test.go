@@ -14,7 +14,7 @@ import (
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/limiter"
 	"github.com/noriahq/noria/cluster/schedule"
-	"github.com/noriahq/noria/transport"
+	"github.com/noriahq/noria/internal/failure"
 	"github.com/noriahq/noria/transport/noria"
 	"github.com/noriahq/noria/transport/noria/noriatest"
 )
@@ -196,7 +196,7 @@ func TestSchedulerRejectsBadInput(t *testing.T) {
 	for text, call := range map[string]noria.Call{
 		"weight -1": {Weight: -1}, "expected 2": {Costs: []int64{1}}, "1 to 2": {Costs: []int64{3, 1}}, "cost 0": {Costs: []int64{1, 0}},
 	} {
-		if err := s.Run(t.Context(), call, noWork); !errors.Is(err, transport.ErrRequest) || !strings.Contains(err.Error(), text) {
+		if err := s.Run(t.Context(), call, noWork); !errors.Is(err, failure.ErrRequest) || !strings.Contains(err.Error(), text) {
 			t.Errorf("Run = %v, expected ErrRequest with %q", err, text)
 		}
 	}

@@ -11,7 +11,7 @@ import (
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/limiter"
-	"github.com/noriahq/noria/transport"
+	"github.com/noriahq/noria/internal/failure"
 )
 
 // oneSlot returns fail-closed Slots with one slot per key.
@@ -55,7 +55,7 @@ func TestSlotIsUndecided(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 300*time.Millisecond)
 		defer cancel()
 		err := slots.Run(ctx, key, func(context.Context) error { return nil })
-		if !errors.Is(err, transport.ErrUndecided) || !errors.Is(err, ErrBusy) || err.Error() != transport.ErrUndecided.Error() {
+		if !errors.Is(err, failure.ErrUndecided) || !errors.Is(err, ErrBusy) || err.Error() != failure.ErrUndecided.Error() {
 			t.Errorf("Run returns %v, want ErrUndecided, which is also ErrBusy", err)
 		}
 	})

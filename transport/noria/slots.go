@@ -11,7 +11,7 @@ import (
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/limiter"
-	"github.com/noriahq/noria/transport"
+	"github.com/noriahq/noria/internal/failure"
 )
 
 // Errors of Slots.Run, besides those of the function that it calls.
@@ -23,9 +23,9 @@ var (
 // An undecidedError means that slot availability is unknown.
 type undecidedError struct{}
 
-func (undecidedError) Error() string { return transport.ErrUndecided.Error() }
+func (undecidedError) Error() string { return failure.ErrUndecided.Error() }
 
-func (undecidedError) Unwrap() []error { return []error{transport.ErrUndecided, ErrBusy} }
+func (undecidedError) Unwrap() []error { return []error{failure.ErrUndecided, ErrBusy} }
 
 // Slots limits concurrency per key, cluster-wide. Create one with Fleet.NamedSlots or
 // Fleet.NewSlots. Names and keys work as for a Limiter, which should not share the name. It is safe
@@ -68,7 +68,7 @@ const (
 
 // Run calls work while holding one of key's slots, and returns its error. If none is free, it
 // returns ErrBusy immediately. If the holder times out, the error also wraps
-// transport.ErrUndecided. See limiter.Limiter.Reserve for other errors.
+// failure.ErrUndecided. See limiter.Limiter.Reserve for other errors.
 //
 // The slot is renewed while work runs, and released even on a panic. If a stall or network
 // partition loses it, work's context is canceled with cause ErrSlotLost. If work then fails, Run's

@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/limiter"
+	"github.com/noriahq/noria/internal/testkit/testtier"
 	"github.com/noriahq/noria/transport/noria"
 )
 

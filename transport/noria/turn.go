@@ -11,7 +11,7 @@ import (
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/limiter"
 	"github.com/noriahq/noria/cluster/schedule"
-	"github.com/noriahq/noria/transport/internal/feedback"
+	"github.com/noriahq/noria/internal/admit/feedback"
 )
 
 // A Turn is a Scheduler's permission for one call to run. It lets the call report its usage and the

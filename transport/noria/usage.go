@@ -12,8 +12,8 @@ import (
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/store"
 	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/internal/failure"
 	"github.com/noriahq/noria/ring"
-	"github.com/noriahq/noria/transport"
 )
 
 // ErrNoRule means that a Middleware has no rule with the given name.
@@ -58,7 +58,7 @@ func (m *Middleware) Usage(ctx context.Context, rule, key string) (Usage, error)
 	r.OnLost = bucket.Deny
 	d, err := a.fleet.check(ctx, r)
 	if err == nil && d.Degraded {
-		err = transport.ErrUndecided
+		err = failure.ErrUndecided
 	}
 	if err != nil {
 		return Usage{}, fmt.Errorf("read the usage under rule %q: %w", rule, err)

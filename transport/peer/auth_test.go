@@ -14,8 +14,8 @@ import (
 	"google.golang.org/grpc/credentials"
 
 	"github.com/noriahq/noria/cluster/protocol"
+	"github.com/noriahq/noria/internal/port/certs"
 	"github.com/noriahq/noria/ring"
-	"github.com/noriahq/noria/transport/certs"
 	"github.com/noriahq/noria/transport/peerpb"
 )
 

@@ -14,8 +14,8 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/protocol"
+	"github.com/noriahq/noria/internal/testkit/cputime"
 	"github.com/noriahq/noria/ring"
-	"github.com/noriahq/noria/transport/internal/cputime"
 	"github.com/noriahq/noria/transport/peerpb"
 )
 

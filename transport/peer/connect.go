@@ -17,7 +17,7 @@ import (
 
 	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
-	"github.com/noriahq/noria/transport/peer/stream"
+	"github.com/noriahq/noria/transport/peer/internal/stream"
 	"github.com/noriahq/noria/transport/peerpb"
 )
 

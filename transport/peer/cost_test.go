@@ -5,10 +5,10 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/cost"
 	"github.com/noriahq/noria/cluster/protocol"
+	"github.com/noriahq/noria/internal/testkit/testtier"
 )
 
 // Package cost's message sizes match the encoding.

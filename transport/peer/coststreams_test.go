@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/cost"
+	"github.com/noriahq/noria/internal/testkit/testtier"
 )
 
 // Package cost's memory per stream matches the measurement.

@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/transport/internal/cputime"
+	"github.com/noriahq/noria/internal/testkit/cputime"
 )
 
 // BenchmarkDurability measures the CPU time of three nodes per check, with 16 callers and 100,000 keys.

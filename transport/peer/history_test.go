@@ -11,9 +11,9 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
+	"github.com/noriahq/noria/internal/testkit/testtier"
 )
 
 // History is the state of sliding windows and bans. A block is a manual ban. Settling as Counted

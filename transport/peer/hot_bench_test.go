@@ -11,7 +11,7 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster"
-	"github.com/noriahq/noria/transport/internal/cputime"
+	"github.com/noriahq/noria/internal/testkit/cputime"
 	"github.com/noriahq/noria/transport/peer"
 )
 

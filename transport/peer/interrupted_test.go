@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/noriahq/noria/transport/certs"
+	"github.com/noriahq/noria/internal/port/certs"
 	"github.com/noriahq/noria/transport/peerpb"
 )
 

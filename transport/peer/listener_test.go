@@ -5,8 +5,8 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/protocol"
+	"github.com/noriahq/noria/internal/testkit/testtier"
 	"github.com/noriahq/noria/ring"
 )
 

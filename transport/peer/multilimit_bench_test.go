@@ -7,7 +7,7 @@ import (
 	"testing"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/transport/internal/cputime"
+	"github.com/noriahq/noria/internal/testkit/cputime"
 )
 
 // BenchmarkSeveralLimits checks one unleased key on each of three nodes, as a gateway does. In

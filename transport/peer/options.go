@@ -11,9 +11,8 @@ import (
 	"google.golang.org/grpc/backoff"
 	"google.golang.org/grpc/keepalive"
 
-	"github.com/noriahq/noria/transport/peer/internal/rawcodec"
-	"github.com/noriahq/noria/transport/peer/stream"
-	"github.com/noriahq/noria/transport/socket"
+	"github.com/noriahq/noria/internal/port/socket"
+	"github.com/noriahq/noria/transport/peer/internal/stream"
 )
 
 // gRPC server settings. The window fits two typical batches, so that writers do not block, and is
@@ -37,7 +36,7 @@ func streamConfig() stream.Config {
 
 func (t *Transport) serverOptions() []grpc.ServerOption {
 	return append(t.authOptions(),
-		grpc.ForceServerCodecV2(rawcodec.Codec{}),
+		grpc.ForceServerCodecV2(stream.Codec{}),
 		grpc.MaxRecvMsgSize(maxMessage),
 		grpc.MaxSendMsgSize(maxMessage),
 		grpc.MaxConcurrentStreams(16),

@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/cluster/protocol"
-	"github.com/noriahq/noria/transport/internal/cputime"
+	"github.com/noriahq/noria/internal/testkit/cputime"
 )
 
 // An Ask is a peer request, and OpTell makes it a control message.

@@ -16,7 +16,7 @@ import (
 
 	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
-	"github.com/noriahq/noria/transport/peer/stream"
+	"github.com/noriahq/noria/transport/peer/internal/stream"
 )
 
 // A relay is a tunnel, like HTTP's CONNECT: it copies bytes between a stream and a new connection

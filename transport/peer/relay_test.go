@@ -15,8 +15,8 @@ import (
 
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/protocol"
+	"github.com/noriahq/noria/internal/port/certs"
 	"github.com/noriahq/noria/ring"
-	"github.com/noriahq/noria/transport/certs"
 )
 
 // A relay tunnels requests (Asks) to a peer that the sender cannot dial. OpTell is a control

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/cluster/protocol"
-	"github.com/noriahq/noria/transport/peer/stream"
+	"github.com/noriahq/noria/transport/peer/internal/stream"
 )
 
 // session is one open stream to a peer. Its writer sends queued requests in batches,

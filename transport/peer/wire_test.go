@@ -17,8 +17,8 @@ import (
 	"pgregory.net/rapid"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/protocol"
+	"github.com/noriahq/noria/internal/testkit/testtier"
 	"github.com/noriahq/noria/ring"
 	"github.com/noriahq/noria/transport/peerpb"
 )

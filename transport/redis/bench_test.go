@@ -10,7 +10,7 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster"
-	"github.com/noriahq/noria/transport/internal/capability"
+	"github.com/noriahq/noria/internal/admit/capability"
 	"github.com/noriahq/noria/transport/redis"
 )
 

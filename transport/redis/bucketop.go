@@ -6,9 +6,9 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster"
-	"github.com/noriahq/noria/transport"
-	"github.com/noriahq/noria/transport/internal/degraded"
-	"github.com/noriahq/noria/transport/shed"
+	"github.com/noriahq/noria/internal/failure"
+	"github.com/noriahq/noria/internal/port/shed"
+	"github.com/noriahq/noria/internal/problem"
 )
 
 // A call is a received command with its result.
@@ -75,7 +75,7 @@ func (c *conn) decideOne(a *bucketOp) {
 // passGate returns an error if the node is shedding load.
 func (c *conn) passGate() error {
 	if !c.server.Gate.Wait(c.client, shed.Redis, shed.Check) {
-		return transport.ErrOverloaded
+		return failure.ErrOverloaded
 	}
 	return nil
 }
@@ -101,7 +101,7 @@ func (a *bucketOp) hideExcess() {
 func (a *bucketOp) denyExcess() {
 	if a.excess > 0 {
 		a.Request.Cost, a.excess = a.excess, 0
-		degraded.DenyForever(&a.Decision)
+		problem.DenyForever(&a.Decision)
 	}
 }
 
@@ -132,7 +132,7 @@ func (q *call) degradedError() error {
 	case d.Allowed, d.RetryAfter == bucket.Never, strings.HasPrefix(q.command.name, "noria."):
 		return nil
 	case d.Undecided:
-		return transport.ErrUndecided
+		return failure.ErrUndecided
 	case q.script != nil && q.script.deniesByCount:
 		return errNoQuorum
 	}

@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/transport/internal/degraded"
+	"github.com/noriahq/noria/internal/problem"
 )
 
 // readThrottle parses CL.THROTTLE. max_burst excludes the first request, and a negative quantity is a refund.
@@ -37,7 +37,7 @@ func replyThrottle(w *writer, q *call) {
 		out[len(out)-len("0\r\n")] = '1'
 		retry = cellSeconds(d.RetryAfter)
 	}
-	for _, n := range [...]int64{q.op.Request.Limit.Burst, degraded.Remaining(&q.op.Request, d), retry, reset} {
+	for _, n := range [...]int64{q.op.Request.Limit.Burst, problem.Remaining(&q.op.Request, d), retry, reset} {
 		out = appendHead(out, ':', n)
 	}
 	w.out = out

@@ -5,7 +5,7 @@ import (
 	"fmt"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/transport"
+	"github.com/noriahq/noria/internal/failure"
 	"github.com/noriahq/noria/transport/api"
 )
 
@@ -41,12 +41,12 @@ func (c *conn) readCheckAll(words [][]byte) ([]bucketOp, error) {
 		return nil, err
 	}
 	if number < 1 || number > api.MaxChecks {
-		return nil, fmt.Errorf("%w: %d checks; expected 1 to %d", transport.ErrRequest, number, api.MaxChecks)
+		return nil, fmt.Errorf("%w: %d checks; expected 1 to %d", failure.ErrRequest, number, api.MaxChecks)
 	}
 	rest := words[1:]
 	if options := int64(len(rest)) - 3*number; options < 0 || options%2 != 0 {
 		return nil, fmt.Errorf("%w: got %d arguments for %d checks; expected a key, a limit and a cost per check, and a value for each option",
-			transport.ErrRequest, len(rest), number)
+			failure.ErrRequest, len(rest), number)
 	}
 	var common bucket.Request
 	for options := rest[3*number:]; len(options) > 0; options = options[2:] {

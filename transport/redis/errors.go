@@ -10,7 +10,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"github.com/noriahq/noria/cluster"
-	"github.com/noriahq/noria/transport"
+	"github.com/noriahq/noria/internal/failure"
 )
 
 // A redisError is a RESP error.
@@ -39,7 +39,7 @@ func (c *conn) replyError(q *call, err error) {
 		c.writer.simpleError(r.code, r.text)
 		return
 	}
-	failure := transport.FailureOf(err)
+	failure := failure.Of(err)
 	code := "ERR"
 	switch {
 	case failure.Code == codes.Internal && c.client.Err() == nil:
@@ -60,32 +60,32 @@ func classifyError(q *call, err error) (kind string, cause error) {
 	switch {
 	case r == errWrongPass, r == errNoAuth && q.command.affectsChecks:
 		return "unauthenticated", fmt.Errorf("%w: a client sent %s without a valid token as its password",
-			transport.ErrUnauthenticated, strings.ToUpper(q.command.name))
+			failure.ErrUnauthenticated, strings.ToUpper(q.command.name))
 	case isCounted, r == errNoScript, !q.command.affectsChecks:
 		return "", nil
 	case r == errNoQuorum:
-		return "undecided", fmt.Errorf("%w: %s", transport.ErrUndecided, r.text)
+		return "undecided", fmt.Errorf("%w: %s", failure.ErrUndecided, r.text)
 	case r.code == codeUnsupported:
-		return "unknown-script", fmt.Errorf("%w: %s; see docs/reference/redis.md for supported libraries", transport.ErrUnsupported, r.text)
+		return "unknown-script", fmt.Errorf("%w: %s; see docs/reference/redis.md for supported libraries", failure.ErrUnsupported, r.text)
 	}
-	if failure := transport.FailureOf(err); !isRedisError && failure.Code != codes.InvalidArgument {
+	if failure := failure.Of(err); !isRedisError && failure.Code != codes.InvalidArgument {
 		return failure.Type[strings.LastIndexByte(failure.Type, ':')+1:], err
 	}
 	if q.script != nil {
 		return "bad-script-arguments",
 			fmt.Errorf("%w: invalid arguments for the %s script; see the client's error for details",
-				transport.ErrRequest, q.script.library)
+				failure.ErrRequest, q.script.library)
 	}
 	return "bad-arguments", fmt.Errorf("%w: invalid arguments for %s; see the client's error for details",
-		transport.ErrRequest, q.command.usage)
+		failure.ErrRequest, q.command.usage)
 }
 
 // replyBroken reports unreadable input and closes the connection.
 func (c *conn) replyBroken(err error) {
 	if errors.Is(err, errMemoryBudget) {
-		c.server.limiter.CountUnchecked("large-commands", fmt.Errorf("%w: %w", transport.ErrTooLarge, err))
+		c.server.limiter.CountUnchecked("large-commands", fmt.Errorf("%w: %w", failure.ErrTooLarge, err))
 	} else {
-		c.server.limiter.CountUnchecked("bad-protocol", fmt.Errorf("%w: %w", transport.ErrRequest, err))
+		c.server.limiter.CountUnchecked("bad-protocol", fmt.Errorf("%w: %w", failure.ErrRequest, err))
 	}
 	c.writer.simpleError("ERR", err.Error())
 	c.quit = true
@@ -97,13 +97,13 @@ func (c *conn) replyUnknown(words [][]byte) {
 	code := "ERR"
 	switch {
 	case isHTTP(words):
-		count("http", fmt.Errorf("%w: a client sent HTTP to the Redis port; use the API port", transport.ErrRequest))
+		count("http", fmt.Errorf("%w: a client sent HTTP to the Redis port; use the API port", failure.ErrRequest))
 		c.quit = true
 		return
 	case isProbe(words):
 	case !c.authenticated:
 		count("unauthenticated", fmt.Errorf("%w: a client sent %s without a valid token as its password",
-			transport.ErrUnauthenticated, nameForLog(name)))
+			failure.ErrUnauthenticated, nameForLog(name)))
 	default:
 		count(unsupported(name))
 		code = codeUnsupported
@@ -150,7 +150,7 @@ func unsupported(name string) (kind string, cause error) {
 		"watch", "zadd", "zcard", "zcount", "zrange", "zremrangebyscore":
 		kind += "-" + lower
 	}
-	return kind, fmt.Errorf("%w: a client sent %s, but Noria is not a database; %s", transport.ErrUnsupported, nameForLog(name), help)
+	return kind, fmt.Errorf("%w: a client sent %s, but Noria is not a database; %s", failure.ErrUnsupported, nameForLog(name), help)
 }
 
 func nameForError(words [][]byte) string { return string(words[0][:min(len(words[0]), maxNameLen)]) }

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/transport/internal/degraded"
+	"github.com/noriahq/noria/internal/problem"
 )
 
 // The rate-limiter-flexible script adds points to an expiring counter, and the library compares the
@@ -138,7 +138,7 @@ func addToCounter(ctx context.Context, check checkFunc, r bucket.Request, least 
 	r.OnLost, r.Limit.Burst = bucket.Deny, bucket.MaxBurst
 	if least < bucket.MaxBurst {
 		if d, err = check(ctx, r); err != nil || d.Degraded || d.Allowed && d.Remaining > 0 {
-			return r.Limit.Burst - degraded.Remaining(&r, &d), d, err
+			return r.Limit.Burst - problem.Remaining(&r, &d), d, err
 		}
 		if d.Allowed {
 			r.Cost = 0
@@ -149,7 +149,7 @@ func addToCounter(ctx context.Context, check checkFunc, r bucket.Request, least 
 	if d.Banned { // the library recognizes a denial only as a count above its limit
 		return bucket.MaxQuota, d, err
 	}
-	count = r.Limit.Burst - degraded.Remaining(&r, &d)
+	count = r.Limit.Burst - problem.Remaining(&r, &d)
 	if !d.Allowed && !d.Degraded {
 		count += r.Cost
 	}

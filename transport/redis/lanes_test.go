@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/transport/internal/capability"
+	"github.com/noriahq/noria/internal/admit/capability"
 )
 
 type blockingLimiter struct {

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/transport/internal/describe"
+	"github.com/noriahq/noria/internal/problem"
 )
 
 func limitCommands() []command {
@@ -227,12 +227,12 @@ func writeDecision(w *writer, d *bucket.Decision) {
 	if d.Allowed { // a peek at an exhausted sliding window has a RetryAfter
 		w.integer(0)
 	} else {
-		w.integer(describe.Milliseconds(d.RetryAfter))
+		w.integer(problem.Milliseconds(d.RetryAfter))
 	}
 	w.text("reset_after_ms")
-	w.integer(describe.Milliseconds(d.ResetAfter))
+	w.integer(problem.Milliseconds(d.ResetAfter))
 	w.text("delay_ms")
-	w.integer(describe.Milliseconds(d.Delay))
+	w.integer(problem.Milliseconds(d.Delay))
 	w.text("node")
 	w.text(d.Node)
 	w.text("source")

@@ -14,7 +14,7 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/transport/internal/capability"
+	"github.com/noriahq/noria/internal/admit/capability"
 	"github.com/noriahq/noria/transport/redis"
 )
 

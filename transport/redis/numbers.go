@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/transport/internal/fit"
+	"github.com/noriahq/noria/internal/policy/fit"
 )
 
 func parseNumber(w []byte) (int64, error) {

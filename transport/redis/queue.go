@@ -4,7 +4,7 @@ import (
 	"bytes"
 	"fmt"
 
-	"github.com/noriahq/noria/transport"
+	"github.com/noriahq/noria/internal/failure"
 )
 
 // A queue holds the commands between MULTI and EXEC, which many clients wrap around pipelines. EXEC
@@ -61,7 +61,7 @@ func (c *conn) enqueue(words [][]byte) {
 func (c *conn) abortQueue(reason string) {
 	c.queue.calls, c.queue.isAborted = nil, true
 	c.queue.claim.resize(0)
-	c.server.limiter.CountUnchecked("large-transaction", fmt.Errorf("%w: %s", transport.ErrTooLarge, reason))
+	c.server.limiter.CountUnchecked("large-transaction", fmt.Errorf("%w: %s", failure.ErrTooLarge, reason))
 	c.writer.simpleError("ERR", reason)
 }
 

@@ -9,10 +9,10 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/noriahq/noria/transport/bearer"
+	"github.com/noriahq/noria/internal/admit/capability"
+	"github.com/noriahq/noria/internal/port/bearer"
+	"github.com/noriahq/noria/internal/port/shed"
 	"github.com/noriahq/noria/transport/internal/alternation"
-	"github.com/noriahq/noria/transport/internal/capability"
-	"github.com/noriahq/noria/transport/shed"
 )
 
 // Config configures a Server. Its zero value is ready for use.

@@ -17,8 +17,8 @@ import (
 
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/transport/bearer"
-	"github.com/noriahq/noria/transport/internal/capability"
+	"github.com/noriahq/noria/internal/admit/capability"
+	"github.com/noriahq/noria/internal/port/bearer"
 	"github.com/noriahq/noria/transport/peer"
 	"github.com/noriahq/noria/transport/redis"
 )

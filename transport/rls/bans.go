@@ -5,8 +5,8 @@ import (
 	"errors"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/transport/internal/capability"
-	"github.com/noriahq/noria/transport/internal/problem"
+	"github.com/noriahq/noria/internal/admit/capability"
+	"github.com/noriahq/noria/internal/problem"
 )
 
 // Sliding windows and bans reach this service through overrides. A holder is full if it has no room

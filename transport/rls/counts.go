@@ -6,7 +6,7 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/noriahq/noria/transport/metrics/figures"
+	"github.com/noriahq/noria/internal/figures"
 )
 
 // A Count has one limit's hit counters. Hits are Envoy's term for a request's cost.

@@ -8,8 +8,8 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/store"
-	"github.com/noriahq/noria/transport/internal/capability"
-	"github.com/noriahq/noria/transport/internal/degraded"
+	"github.com/noriahq/noria/internal/admit/capability"
+	"github.com/noriahq/noria/internal/problem"
 )
 
 // An item is one descriptor of the request with its limit, and hits are Envoy's term for its cost.
@@ -194,11 +194,11 @@ func (it *item) record(d bucket.Decision, all bool) {
 	it.charged = all && it.cost > 0
 	switch {
 	case (d.Undecided || d.Banned) && it.isImpossible():
-		degraded.DenyForever(&it.decision)
+		problem.DenyForever(&it.decision)
 	case !d.Allowed:
 		it.over = true
 	case was:
-		degraded.DenyForever(&it.decision)
+		problem.DenyForever(&it.decision)
 	case d.Degraded && it.hits > 0: // the check with the cost decides
 	case it.cost < it.need() && it.hasLevel && d.Remaining < it.need(): // the check had no cost
 		it.over, it.inferred = true, true

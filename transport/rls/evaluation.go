@@ -14,8 +14,8 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/ledger"
-	"github.com/noriahq/noria/transport"
-	"github.com/noriahq/noria/transport/rls/descriptors"
+	"github.com/noriahq/noria/internal/failure"
+	"github.com/noriahq/noria/internal/policy/descriptors"
 )
 
 // An evaluation is a request with its limits and the results.
@@ -77,12 +77,12 @@ func newEvaluation(rules *descriptors.Rules, v ledger.View, m *ratelimitpb.RateL
 	all := m.GetDescriptors()
 	switch {
 	case m.GetDomain() == "":
-		return nil, fmt.Errorf("%w: rate limit domain must not be empty", transport.ErrRequest)
+		return nil, fmt.Errorf("%w: rate limit domain must not be empty", failure.ErrRequest)
 	case len(all) == 0:
-		return nil, fmt.Errorf("%w: rate limit descriptor list must not be empty", transport.ErrRequest)
+		return nil, fmt.Errorf("%w: rate limit descriptor list must not be empty", failure.ErrRequest)
 	case len(all) > MaxDescriptors:
 		return nil, fmt.Errorf("%w: rate limit descriptor list has %d entries; expected at most %d",
-			transport.ErrRequest, len(all), MaxDescriptors)
+			failure.ErrRequest, len(all), MaxDescriptors)
 	}
 	q := &evaluation{items: make([]item, len(all))}
 	domain := rules.Domain(m.GetDomain())

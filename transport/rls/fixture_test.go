@@ -14,10 +14,10 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/internal/policy/descriptors"
+	"github.com/noriahq/noria/internal/testkit/grpctest"
 	"github.com/noriahq/noria/transport/api"
-	"github.com/noriahq/noria/transport/internal/grpctest"
 	"github.com/noriahq/noria/transport/rls"
-	"github.com/noriahq/noria/transport/rls/descriptors"
 )
 
 // A fixture is a node's rate limit service with an in-memory gRPC client.

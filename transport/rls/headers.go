@@ -6,7 +6,7 @@ import (
 
 	corepb "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
 
-	"github.com/noriahq/noria/transport/internal/describe"
+	"github.com/noriahq/noria/internal/problem"
 )
 
 // Headers names the response headers that Envoy adds. They describe the denying limit, or else the
@@ -35,7 +35,7 @@ func (h Headers) withDefaults() Headers {
 	return h
 }
 
-// headers returns those of describe.WriteHeaders, in order, with three renamed.
+// headers returns those of problem.WriteHeaders, in order, with three renamed.
 func (q *evaluation) headers(names *Headers) (all []*corepb.HeaderValue) {
 	if names.Off {
 		return nil
@@ -66,14 +66,14 @@ func (q *evaluation) headers(names *Headers) (all []*corepb.HeaderValue) {
 // another allows the request, since the client need not wait.
 func (q *evaluation) writeHeaders(h http.Header) {
 	var (
-		applied []describe.Applied
+		applied []problem.Applied
 		denied  = q.denied()
 	)
 	for i := range q.items {
 		it := &q.items[i]
 		if (it.kind == hard || it.kind == quota && (denied || !it.over)) && (it.hasLevel || it.over) {
-			applied = append(applied, describe.Applied{Name: it.label, Limit: it.bucket, Decision: it.decision})
+			applied = append(applied, problem.Applied{Name: it.label, Limit: it.bucket, Decision: it.decision})
 		}
 	}
-	describe.WriteHeaders(h, applied)
+	problem.WriteHeaders(h, applied)
 }

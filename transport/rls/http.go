@@ -9,7 +9,7 @@ import (
 	ratelimitpb "github.com/envoyproxy/go-control-plane/envoy/service/ratelimit/v3"
 	"google.golang.org/protobuf/encoding/protojson"
 
-	"github.com/noriahq/noria/transport"
+	"github.com/noriahq/noria/internal/failure"
 	"github.com/noriahq/noria/transport/api"
 )
 
@@ -17,7 +17,7 @@ import (
 const Path = "/json"
 
 // ServeHTTP serves RateLimitRequest and RateLimitResponse as JSON over POST. The status is 200 or
-// 429, with the headers of describe.WriteHeaders. Errors are RFC 9457 problems.
+// 429, with the headers of problem.WriteHeaders. Errors are RFC 9457 problems.
 func (s *Service) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if err := s.servePost(w, r); err != nil {
 		s.logInternalError(r.Context(), err)
@@ -29,7 +29,7 @@ func (s *Service) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 func (s *Service) servePost(w http.ResponseWriter, r *http.Request) error {
 	if r.Method != http.MethodPost && r.ContentLength == 0 { // Envoy's ratelimit service reads the body of any method
 		w.Header().Set("Allow", http.MethodPost)
-		return s.countError("bad-method", fmt.Errorf("%w: expected POST %s", transport.ErrMethod, Path))
+		return s.countError("bad-method", fmt.Errorf("%w: expected POST %s", failure.ErrMethod, Path))
 	}
 	m, err := s.readJSON(w, r)
 	if err != nil {
@@ -65,7 +65,7 @@ func (s *Service) readJSON(w http.ResponseWriter, r *http.Request) (*ratelimitpb
 	m := &ratelimitpb.RateLimitRequest{}
 	if err := protojson.Unmarshal(escapeBytes(body), m); err != nil {
 		s.meter.CountUnchecked("unreadable", errUnreadable)
-		return nil, fmt.Errorf("%w: expected a RateLimitRequest in JSON: %w", transport.ErrRequest, err)
+		return nil, fmt.Errorf("%w: expected a RateLimitRequest in JSON: %w", failure.ErrRequest, err)
 	}
 	return m, nil
 }

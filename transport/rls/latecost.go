@@ -14,8 +14,8 @@ import (
 	ratelimitpb "github.com/envoyproxy/go-control-plane/envoy/service/ratelimit/v3"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/transport"
-	"github.com/noriahq/noria/transport/internal/capability"
+	"github.com/noriahq/noria/internal/admit/capability"
+	"github.com/noriahq/noria/internal/failure"
 )
 
 // CostsHeader is the gRPC metadata or HTTP header that declares when a request's cost is sent:
@@ -68,7 +68,7 @@ func timingOf(m *ratelimitpb.RateLimitRequest, word string) (timing, error) {
 	}
 	if code, err := strconv.Atoi(word); err != nil || code < 100 || code > 999 {
 		return costBefore, fmt.Errorf("%w: %s is %q; expected before, after, or Envoy's value for %%RESPONSE_CODE%%:%%RESPONSE_CODE_DETAILS%%",
-			transport.ErrRequest, CostsHeader, word)
+			failure.ErrRequest, CostsHeader, word)
 	}
 	return costAfter, nil
 }

@@ -6,8 +6,8 @@ import (
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/keyparts"
 	"github.com/noriahq/noria/cluster/ledger"
-	"github.com/noriahq/noria/transport/internal/override"
-	"github.com/noriahq/noria/transport/rls/descriptors"
+	"github.com/noriahq/noria/internal/admit/override"
+	"github.com/noriahq/noria/internal/policy/descriptors"
 )
 
 // applyOverrides applies the runtime overrides and grants (additions to a quota) to a descriptor

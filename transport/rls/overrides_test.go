@@ -18,10 +18,10 @@ import (
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/telemetry"
-	"github.com/noriahq/noria/transport/admit"
-	"github.com/noriahq/noria/transport/callers"
+	"github.com/noriahq/noria/internal/admin/callers"
+	"github.com/noriahq/noria/internal/admit"
+	"github.com/noriahq/noria/internal/policy/descriptors"
 	"github.com/noriahq/noria/transport/rls"
-	"github.com/noriahq/noria/transport/rls/descriptors"
 )
 
 const overridableRules = `

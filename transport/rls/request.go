@@ -14,7 +14,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoreflect"
 	"google.golang.org/protobuf/types/known/emptypb"
 
-	"github.com/noriahq/noria/transport"
+	"github.com/noriahq/noria/internal/failure"
 )
 
 // Register adds s to g. Call it before g serves.
@@ -39,7 +39,7 @@ func (s *Service) readRequest(receive func(any) error, m proto.Message) error {
 		case codes.Canceled:
 		case codes.ResourceExhausted:
 			s.meter.CountUnchecked("too-large", fmt.Errorf("%w: %s; send fewer or shorter descriptors",
-				transport.ErrTooLarge, status.Convert(err).Message()))
+				failure.ErrTooLarge, status.Convert(err).Message()))
 		default:
 			s.meter.CountUnchecked("unreadable", errUnreadable)
 		}
@@ -49,11 +49,11 @@ func (s *Service) readRequest(receive func(any) error, m proto.Message) error {
 	if proto.Unmarshal(wire, m) == nil || proto.Unmarshal(escapeFields(wire, m.ProtoReflect().Descriptor()), m) == nil {
 		return nil
 	}
-	return transport.GRPC(s.countError("unreadable", errUnreadable))
+	return failure.GRPC(s.countError("unreadable", errUnreadable))
 }
 
 // errUnreadable omits the decoder's error, which may quote the request.
-var errUnreadable = fmt.Errorf("%w: expected an envoy.service.ratelimit.v3 RateLimitRequest", transport.ErrRequest)
+var errUnreadable = fmt.Errorf("%w: expected an envoy.service.ratelimit.v3 RateLimitRequest", failure.ErrRequest)
 
 // escapeFields returns wire, a message of the given type, with escapeBytes applied to all its
 // strings. Malformed parts stay as they are.

@@ -21,9 +21,9 @@ import (
 
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/transport/internal/capability"
+	"github.com/noriahq/noria/internal/admit/capability"
+	"github.com/noriahq/noria/internal/policy/descriptors"
 	"github.com/noriahq/noria/transport/rls"
-	"github.com/noriahq/noria/transport/rls/descriptors"
 )
 
 // sendRaw sends possibly invalid request bytes.

@@ -8,8 +8,8 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/transport/internal/degraded"
-	"github.com/noriahq/noria/transport/rls/descriptors"
+	"github.com/noriahq/noria/internal/policy/descriptors"
+	"github.com/noriahq/noria/internal/problem"
 )
 
 // response builds Envoy's response, with one status per item (a descriptor with its limit).
@@ -47,8 +47,8 @@ func (it *item) status() *ratelimitpb.RateLimitResponse_DescriptorStatus {
 	switch { // without current_limit, Envoy leaves the status out of its X-RateLimit headers
 	case it.decision.Degraded:
 		out.CurrentLimit = nil
-		out.LimitRemaining = clampUint32(degraded.Remaining(&bucket.Request{Limit: it.bucket, Cost: it.cost}, &it.decision))
-	case degraded.WasSkipped(&it.decision):
+		out.LimitRemaining = clampUint32(problem.Remaining(&bucket.Request{Limit: it.bucket, Cost: it.cost}, &it.decision))
+	case problem.WasSkipped(&it.decision):
 		out.CurrentLimit, out.LimitRemaining = nil, clampUint32(it.bucket.Burst)
 	}
 	reset := it.decision.ResetAfter

@@ -17,8 +17,8 @@ import (
 	reflectionpb "google.golang.org/grpc/reflection/grpc_reflection_v1"
 
 	"github.com/noriahq/noria/bucket/store"
-	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/clustertest"
+	"github.com/noriahq/noria/internal/testkit/testtier"
 	"github.com/noriahq/noria/transport/rls"
 )
 

@@ -17,10 +17,10 @@ import (
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/ledger"
 	"github.com/noriahq/noria/cluster/telemetry"
-	"github.com/noriahq/noria/transport"
+	"github.com/noriahq/noria/internal/admit/capability"
+	"github.com/noriahq/noria/internal/failure"
+	"github.com/noriahq/noria/internal/policy/descriptors"
 	"github.com/noriahq/noria/transport/api"
-	"github.com/noriahq/noria/transport/internal/capability"
-	"github.com/noriahq/noria/transport/rls/descriptors"
 )
 
 // MaxDescriptors is the maximum number of descriptors in one request.
@@ -117,7 +117,7 @@ func (s *Service) ShouldRateLimit(ctx context.Context, m *ratelimitpb.RateLimitR
 	q, err := s.evaluate(ctx, m, costs)
 	if err != nil {
 		s.logInternalError(ctx, err)
-		return nil, transport.GRPC(err)
+		return nil, failure.GRPC(err)
 	}
 	return q.response(m, &s.headers), nil
 }
@@ -151,7 +151,7 @@ func (s *Service) evaluate(ctx context.Context, m *ratelimitpb.RateLimitRequest,
 	if !q.known { // Envoy's ratelimit service admits such a request too
 		s.meter.CountUnchecked("unknown-domain",
 			fmt.Errorf("%w: the domain %.200q has no rules, so its requests are admitted; expected one of %s",
-				transport.ErrRequest, m.GetDomain(), *s.domains.Load()))
+				failure.ErrRequest, m.GetDomain(), *s.domains.Load()))
 	}
 	q.late, q.served = when == costGuessed || when == costAfter, when == costAfter
 	if q.late {
@@ -172,7 +172,7 @@ func (s *Service) evaluate(ctx context.Context, m *ratelimitpb.RateLimitRequest,
 		return nil, err
 	}
 	if q.dropUndecided() && !q.served { // a holder timed out, so Envoy's failure_mode_deny decides
-		return nil, s.countError("undecided", transport.ErrUndecided)
+		return nil, s.countError("undecided", failure.ErrUndecided)
 	}
 	s.counts.add(q)
 	q.record(s.traffic)
@@ -186,7 +186,7 @@ func (s *Service) countError(kind string, err error) error {
 }
 
 func (s *Service) logInternalError(ctx context.Context, err error) {
-	if transport.FailureOf(err).Code == codes.Internal {
+	if failure.Of(err).Code == codes.Internal {
 		s.log.ErrorContext(ctx, "cannot decide request", "err", err)
 	}
 }

@@ -16,7 +16,7 @@ import (
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
 
-	"github.com/noriahq/noria/transport/internal/keyexchange"
+	"github.com/noriahq/noria/internal/port/socket"
 )
 
 // handshakeRecord is the first byte from a TLS client. A plaintext peer begins with the "P" of the HTTP/2 preface.
@@ -51,7 +51,7 @@ func newTLS(values []string, ownContext, otherContext string) (credentials.Trans
 	}
 	return credentials.NewTLS(&tls.Config{
 		MinVersion:             tls.VersionTLS13,
-		CurvePreferences:       keyexchange.ForPeers(),
+		CurvePreferences:       socket.PeerKeyExchanges(),
 		Certificates:           []tls.Certificate{{Certificate: [][]byte{certificate}, PrivateKey: key}},
 		ClientAuth:             tls.RequireAnyClientCert,
 		SessionTicketsDisabled: true,

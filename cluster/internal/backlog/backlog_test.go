@@ -8,8 +8,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/internal/timing"
+	"github.com/noriahq/noria/internal/testkit/testtier"
 )
 
 // A Gate adaptively bounds the checks in flight, and queues or sheds the rest. It detects CPU

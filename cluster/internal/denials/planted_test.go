@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/noriahq/noria/bucket/testtier"
+	"github.com/noriahq/noria/internal/testkit/testtier"
 )
 
 // plantedBugs has, by name, a statement to insert into denials.go before the given text.

@@ -12,8 +12,8 @@ import (
 
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/cluster/cost"
+	"github.com/noriahq/noria/cluster/internal/core"
 	"github.com/noriahq/noria/ring"
 )
 

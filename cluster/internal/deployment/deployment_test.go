@@ -9,8 +9,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/cost"
+	"github.com/noriahq/noria/internal/testkit/testtier"
 )
 
 // This test replaces every pod of a simulated cluster under load. A gateway is a node with no

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/noriahq/noria/bucket/testtier"
+	"github.com/noriahq/noria/internal/testkit/testtier"
 )
 
 // A bug replaces old, which must occur once in file, with text. In text, OLD expands to old, and
@@ -22,7 +22,7 @@ var bugs = map[string][]bug{
 	".": {
 		{"file-never-synced", "file.go", `return f.guard.Do("sync"`, "if BUG { return nil }; OLD"},
 	},
-	"../../snapshot": {
+	"../snapshot": {
 		{"fsync-error", "journal.go", "if err := j.file.Sync(); err != nil", "OLD && !BUG"},
 		{"no-fsync", "journal.go", "if j.file == nil", "OLD || BUG"},
 		{"rotation-fsync-error", "journal.go", "old.Close()); err != nil", "OLD && !BUG"},

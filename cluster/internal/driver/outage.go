@@ -4,7 +4,7 @@ import (
 	"sync/atomic"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/cluster/core"
+	"github.com/noriahq/noria/cluster/internal/core"
 	"github.com/noriahq/noria/cluster/internal/timing"
 )
 

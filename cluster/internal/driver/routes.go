@@ -4,9 +4,9 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/cluster/core"
+	"github.com/noriahq/noria/cluster/internal/core"
 	"github.com/noriahq/noria/cluster/internal/peers"
-	"github.com/noriahq/noria/cluster/share"
+	"github.com/noriahq/noria/cluster/internal/share"
 	"github.com/noriahq/noria/ring"
 )
 

@@ -6,9 +6,8 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/cluster/clock"
-
-	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/cluster/gossip"
+	"github.com/noriahq/noria/cluster/internal/core"
 	"github.com/noriahq/noria/cluster/internal/peers"
 	"github.com/noriahq/noria/cluster/internal/roles"
 	"github.com/noriahq/noria/cluster/internal/timing"

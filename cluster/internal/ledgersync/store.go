@@ -15,9 +15,9 @@ import (
 	"github.com/noriahq/noria/cluster/internal/disk"
 	"github.com/noriahq/noria/cluster/internal/persist"
 	"github.com/noriahq/noria/cluster/internal/reconcile"
+	"github.com/noriahq/noria/cluster/internal/snapshot"
 	"github.com/noriahq/noria/cluster/internal/wait"
 	"github.com/noriahq/noria/cluster/ledger"
-	"github.com/noriahq/noria/cluster/snapshot"
 )
 
 // A localLedger is the local ledger (overrides and API keys), in memory and on disk.

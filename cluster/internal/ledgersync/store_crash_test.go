@@ -13,11 +13,11 @@ import (
 	"testing"
 	"time"
 
-	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster/internal/disk/disktest"
 	"github.com/noriahq/noria/cluster/internal/reconcile"
+	"github.com/noriahq/noria/cluster/internal/snapshot"
 	"github.com/noriahq/noria/cluster/ledger"
-	"github.com/noriahq/noria/cluster/snapshot"
+	"github.com/noriahq/noria/internal/testkit/testtier"
 )
 
 // Through any errors, crashes and power losses, a store keeps the entries that it has committed or

@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/cluster/internal/reconcile"
+	"github.com/noriahq/noria/cluster/internal/snapshot"
 	"github.com/noriahq/noria/cluster/ledger"
-	"github.com/noriahq/noria/cluster/snapshot"
 )
 
 // The ledger is the replicated map of overrides and API keys. confirm reports whether it is saved.

@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/noriahq/noria/cluster/core"
+	"github.com/noriahq/noria/cluster/internal/core"
 	"github.com/noriahq/noria/cluster/internal/reconcile"
 	"github.com/noriahq/noria/ring"
 )

@@ -7,9 +7,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/cluster/gossip"
-	"github.com/noriahq/noria/cluster/internal/pairs"
+	"github.com/noriahq/noria/cluster/internal/core"
 	"github.com/noriahq/noria/cluster/internal/timing"
 	"github.com/noriahq/noria/cluster/protocol"
 )
@@ -59,7 +58,7 @@ func (d *departures) track(next []gossip.Member, now time.Time) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	current := d.probes.all()
-	for was, is := range pairs.ByID(current, next) {
+	for was, is := range gossip.PairByID(current, next) {
 		if is >= 0 {
 			delete(d.byRun, runOf(&next[is]))
 		} else if m := &current[was]; !m.Gateway || d.probes.isHolder() { // holders tell the gateways, which are many

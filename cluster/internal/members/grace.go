@@ -5,9 +5,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/noriahq/noria/cluster/core"
 	"github.com/noriahq/noria/cluster/gossip"
-	"github.com/noriahq/noria/cluster/internal/pairs"
+	"github.com/noriahq/noria/cluster/internal/core"
 	"github.com/noriahq/noria/cluster/internal/timing"
 	"github.com/noriahq/noria/cluster/internal/wait"
 )
@@ -34,7 +33,7 @@ func (r *gracePeriods) extend(gossiped, inView []gossip.Member, now time.Time) [
 	}
 	all, before := slices.Clone(gossiped), r.since
 	r.since = map[core.Run]time.Time{}
-	for was, is := range pairs.ByID(inView, gossiped) {
+	for was, is := range gossip.PairByID(inView, gossiped) {
 		if is >= 0 {
 			continue
 		}

@@ -11,10 +11,9 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/cluster/clock"
-
 	"github.com/noriahq/noria/cluster/gossip"
+	"github.com/noriahq/noria/cluster/internal/known"
 	"github.com/noriahq/noria/cluster/internal/timing"
-	"github.com/noriahq/noria/cluster/known"
 	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
 )

@@ -8,9 +8,8 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/cluster/gossip"
-	"github.com/noriahq/noria/cluster/internal/pairs"
+	"github.com/noriahq/noria/cluster/internal/known"
 	"github.com/noriahq/noria/cluster/internal/wait"
-	"github.com/noriahq/noria/cluster/known"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -76,7 +75,7 @@ func (k *knownMembers) addSaved(members []known.Member, now time.Time) {
 func (k *knownMembers) update(self ring.Member, old, next []gossip.Member, now time.Time) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	for was, is := range pairs.ByID(old, next) {
+	for was, is := range gossip.PairByID(old, next) {
 		switch {
 		case is < 0:
 			m := k.byID[old[was].ID]

@@ -10,11 +10,10 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/cluster/clock"
-
 	"github.com/noriahq/noria/cluster/gossip"
 	"github.com/noriahq/noria/cluster/internal/crash"
+	"github.com/noriahq/noria/cluster/internal/known"
 	"github.com/noriahq/noria/cluster/internal/wait"
-	"github.com/noriahq/noria/cluster/known"
 	"github.com/noriahq/noria/ring"
 )
 

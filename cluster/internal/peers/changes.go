@@ -2,7 +2,6 @@ package peers
 
 import (
 	"github.com/noriahq/noria/cluster/gossip"
-	"github.com/noriahq/noria/cluster/internal/pairs"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -14,7 +13,7 @@ type Changes []change
 
 // ChangesTo returns the members that differ between v and the next view.
 func (v *View) ChangesTo(next *View) (all Changes) {
-	for was, is := range pairs.ByID(v.Gossiped, next.Gossiped) {
+	for was, is := range gossip.PairByID(v.Gossiped, next.Gossiped) {
 		var c change
 		if was >= 0 {
 			c.before = v.Members[was]
@@ -31,7 +30,7 @@ func (v *View) ChangesTo(next *View) (all Changes) {
 
 // IsPartOf reports whether members, sorted by ID, contains all of v's unchanged.
 func (v *View) IsPartOf(members []gossip.Member) bool {
-	for was, is := range pairs.ByID(v.Gossiped, members) {
+	for was, is := range gossip.PairByID(v.Gossiped, members) {
 		if was >= 0 && (is < 0 || v.Gossiped[was] != members[is]) {
 			return false
 		}

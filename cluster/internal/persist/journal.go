@@ -6,11 +6,10 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/cluster/clock"
-
-	"github.com/noriahq/noria/cluster/core"
+	"github.com/noriahq/noria/cluster/internal/core"
+	"github.com/noriahq/noria/cluster/internal/snapshot"
 	"github.com/noriahq/noria/cluster/internal/timing"
 	"github.com/noriahq/noria/cluster/internal/wait"
-	"github.com/noriahq/noria/cluster/snapshot"
 )
 
 // A Journal passes the core's records to the state directory. Its methods are safe for concurrent use.

@@ -7,9 +7,9 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/cluster/core"
+	"github.com/noriahq/noria/cluster/internal/core"
+	"github.com/noriahq/noria/cluster/internal/snapshot"
 	"github.com/noriahq/noria/cluster/internal/wait"
-	"github.com/noriahq/noria/cluster/snapshot"
 )
 
 // maxElapsed caps the age of saved buckets, in case of a broken clock.

@@ -8,9 +8,9 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/store"
-	"github.com/noriahq/noria/cluster/core"
+	"github.com/noriahq/noria/cluster/internal/core"
 	"github.com/noriahq/noria/cluster/internal/peers"
-	"github.com/noriahq/noria/cluster/snapshot"
+	"github.com/noriahq/noria/cluster/internal/snapshot"
 )
 
 // A slowCore takes a minute of its own clock for each access.

@@ -13,7 +13,7 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/store"
-	"github.com/noriahq/noria/cluster/core"
+	"github.com/noriahq/noria/cluster/internal/core"
 	"github.com/noriahq/noria/cluster/internal/disk/disktest"
 	"github.com/noriahq/noria/cluster/internal/timing"
 )

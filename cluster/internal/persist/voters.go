@@ -6,9 +6,9 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/noriahq/noria/cluster/internal/snapshot"
 	"github.com/noriahq/noria/cluster/internal/timing"
 	"github.com/noriahq/noria/cluster/internal/wait"
-	"github.com/noriahq/noria/cluster/snapshot"
 )
 
 // A VoterFile saves the core's latest record of the voters (the holders that count toward the

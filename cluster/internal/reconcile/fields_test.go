@@ -5,7 +5,6 @@ import (
 	"testing"
 
 	"github.com/noriahq/noria/cluster/internal/fieldtest"
-	"github.com/noriahq/noria/cluster/internal/tagged"
 	"github.com/noriahq/noria/cluster/protocol"
 )
 
@@ -15,7 +14,7 @@ func TestEveryLedgerFieldIsEncoded(t *testing.T) {
 
 func TestUnknownFieldIsSkippedUnlessRequired(t *testing.T) {
 	for number, want := range map[uint64]error{999: nil, 1000: protocol.ErrRequiredField} {
-		got, err := Decode(tagged.Append((&Message{Flush: 7}).Encode(), number, []byte("new")))
+		got, err := Decode(protocol.AppendTagged((&Message{Flush: 7}).Encode(), number, []byte("new")))
 		if !errors.Is(err, want) || (got.Flush == 7) != (want == nil) {
 			t.Errorf("field %d: %+v, %v, want the error %v", number, got, err, want)
 		}

@@ -6,9 +6,9 @@ import (
 	"fmt"
 	"iter"
 
-	"github.com/noriahq/noria/cluster/internal/tagged"
 	"github.com/noriahq/noria/cluster/internal/varint"
 	"github.com/noriahq/noria/cluster/ledger"
+	"github.com/noriahq/noria/cluster/protocol"
 )
 
 // A Message is a request or response that syncs the ledger (overrides and API keys), or, with only
@@ -99,7 +99,7 @@ func (m *Message) Encode() []byte {
 		b = appendNumbers(appendText(appendText(b, s.From), s.To), uint64(s.Count), s.Digest)
 	}
 	if m.Flush != 0 {
-		b = tagged.Append(b, tagFlush, appendNumbers(nil, uint64(m.Flush)))
+		b = protocol.AppendTagged(b, tagFlush, appendNumbers(nil, uint64(m.Flush)))
 	}
 	return b
 }
@@ -129,7 +129,7 @@ func Decode(b []byte) (Message, error) {
 	for n := c.Uint(); n > 0 && !c.Failed; n-- {
 		m.Spans = append(m.Spans, ledger.Span{From: c.Prefixed(), To: c.Prefixed(), Count: int(c.UpTo(maxCount)), Digest: c.Uint()})
 	}
-	err := tagged.Read(b[len(b)-len(c.Rest):], func(number uint64, value []byte) bool {
+	err := protocol.ReadTagged(b[len(b)-len(c.Rest):], func(number uint64, value []byte) bool {
 		if number != tagFlush {
 			return false
 		}

@@ -14,9 +14,9 @@ import (
 	"google.golang.org/grpc/interop"
 	testpb "google.golang.org/grpc/interop/grpc_testing"
 
-	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/cluster"
-	"github.com/noriahq/noria/transport/gateway"
+	"github.com/noriahq/noria/internal/gateway"
+	"github.com/noriahq/noria/internal/policy"
 	"github.com/noriahq/noria/transport/peer"
 )
 

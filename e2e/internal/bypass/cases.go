@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/noriahq/noria/bucket/policy"
+	"github.com/noriahq/noria/internal/policy"
 )
 
 // A Case is a generated policy with generated requests.

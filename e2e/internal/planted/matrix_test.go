@@ -4,15 +4,15 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/e2e/internal/planted"
+	"github.com/noriahq/noria/internal/testkit/testtier"
 )
 
 // The gate's combinations of the gateway's matrix find the reversal of each fix.
 func TestMatrixFindsPlantedBugs(t *testing.T) {
 	testtier.Long(t)
 	const (
-		dir                   = "transport/gateway/"
+		dir                   = "internal/gateway/"
 		resolver, roundTrip   = dir + "internal/resolver/resolver.go", dir + "roundtrip.go"
 		twice, unserved, hang = "ran 2 times", "was not served", "hangs"
 	)
@@ -25,7 +25,7 @@ func TestMatrixFindsPlantedBugs(t *testing.T) {
 		{"bad-trailer-pauses", "malformed,scheduled", roundTrip, "t.isDialing.Load():", "BUG && t.timer == nil || OLD", hang},
 		{"goaway-fails", "goaway", dir + "upload.go", "x.backend.route.Retries > 0", "!BUG && OLD", unserved},
 		{"tool-runs-twice", "503,mcp", dir + "internal/upstream/retry.go", "|| o.IsUpkeep", `|| BUG && r.URL.Path == "/mcp" OLD`, twice},
-		{"429-runs-twice", "429,http", "transport/internal/outcome/outcome.go", "|| r.AfterThrottle", "|| BUG OLD", twice},
+		{"429-runs-twice", "429,http", "internal/admit/feedback/outcome.go", "|| r.AfterThrottle", "|| BUG OLD", twice},
 		{"upload-never-times-out", "hang-before-reading,upload", roundTrip, "|| t.awaitsClient", "OLD || BUG && t.sent > largeBody", hang},
 		{"reset-runs-twice", "protocol-error", roundTrip, "!t.hasWrittenHeaders.Load(),", `OLD BUG && strings.Contains(text, "PROTOCOL_ERROR"),`, twice},
 		{"empty-key-runs-twice", "reset", roundTrip, `values[0] == ""`, "!BUG && OLD", twice},

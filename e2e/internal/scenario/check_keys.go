@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/e2e/oracle"
+	"github.com/noriahq/noria/internal/chaos/oracle"
 )
 
 // checkAdmissions verifies that no window exceeds the limit by more than may have been lost in it.

@@ -7,7 +7,7 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/store"
-	"github.com/noriahq/noria/e2e/oracle"
+	"github.com/noriahq/noria/internal/chaos/oracle"
 )
 
 // A keyHistory is the part of a history that concerns one key.

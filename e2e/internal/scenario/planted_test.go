@@ -11,7 +11,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/noriahq/noria/bucket/testtier"
+	"github.com/noriahq/noria/internal/testkit/testtier"
 )
 
 // An edit replaces text that occurs once in a file.
@@ -20,7 +20,7 @@ type edit struct{ file, old, text string }
 // plantedBugs harm keys that a fault does not touch, or revert fixes for bugs that lie outside the
 // core's simulator.
 var plantedBugs = map[string][]edit{
-	"fault-forgets-other-partition": {{"cluster/core/view.go", "n.changeHolders(now, v)", `n.changeHolders(now, v)
+	"fault-forgets-other-partition": {{"cluster/internal/core/view.go", "n.changeHolders(now, v)", `n.changeHolders(now, v)
 		for p := range n.parts {
 			q := &n.parts[p]
 			isUnaffected := q.state == holding && n.rings.isTarget(p) && q.replication.get().heir != nil
@@ -36,7 +36,7 @@ var plantedBugs = map[string][]edit{
 		}
 		if n.driver.Holds(p) && !needsHold(&req) {`}},
 	"stop-after-scale-down": { // 0008ce66
-		{"cluster/core/internal/quorum/shutdown.go", "len(t.voters) < minVoters && ", ""},
+		{"cluster/internal/core/internal/quorum/shutdown.go", "len(t.voters) < minVoters && ", ""},
 	},
 	"rollout-kills-all-holders": { // 202da779
 		{"cluster/internal/members/detector.go", "current != nil && !current.Gateway", "false"},

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/noriahq/noria/bucket/testtier"
+	"github.com/noriahq/noria/internal/testkit/testtier"
 )
 
 // Whatever else a script does, only the steps that a failure needs remain.

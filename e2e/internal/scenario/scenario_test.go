@@ -11,7 +11,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/noriahq/noria/bucket/testtier"
+	"github.com/noriahq/noria/internal/testkit/testtier"
 )
 
 const gateSeeds = 40

@@ -5,7 +5,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/noriahq/noria/bucket/testtier"
+	"github.com/noriahq/noria/internal/testkit/testtier"
 )
 
 // Whatever the delay of the only other voter, a leaver keeps its vote if the staying node's fence

@@ -10,7 +10,7 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster"
-	"github.com/noriahq/noria/cluster/discover"
+	"github.com/noriahq/noria/internal/discover"
 	"github.com/noriahq/noria/transport/noria"
 )
 

@@ -15,7 +15,7 @@ import (
 	"go.uber.org/zap/exp/zapslog"
 
 	"github.com/noriahq/noria/cluster"
-	"github.com/noriahq/noria/cluster/discover"
+	"github.com/noriahq/noria/internal/discover"
 	"github.com/noriahq/noria/transport/noria"
 	"github.com/noriahq/noria/transport/peer"
 	"github.com/noriahq/noria/transport/secret"

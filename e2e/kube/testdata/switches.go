@@ -9,7 +9,7 @@ import (
 	"os"
 	"time"
 
-	"github.com/noriahq/noria/transport/gateway/demo"
+	"github.com/noriahq/noria/internal/gateway/demo"
 	"github.com/noriahq/noria/transport/noria"
 )
 

@@ -8,10 +8,10 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/cluster/clustertest"
+	"github.com/noriahq/noria/internal/gateway"
+	"github.com/noriahq/noria/internal/policy"
 	"github.com/noriahq/noria/transport/auth"
-	"github.com/noriahq/noria/transport/gateway"
 	"github.com/noriahq/noria/transport/middleware"
 	"github.com/noriahq/noria/transport/middleware/rules"
 )

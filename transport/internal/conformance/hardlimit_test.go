@@ -17,16 +17,16 @@ import (
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
+	"github.com/noriahq/noria/internal/gateway"
+	"github.com/noriahq/noria/internal/policy/descriptors"
+	"github.com/noriahq/noria/internal/problem"
+	"github.com/noriahq/noria/internal/testkit/grpctest"
 	"github.com/noriahq/noria/transport/api"
 	"github.com/noriahq/noria/transport/auth"
-	"github.com/noriahq/noria/transport/gateway"
 	"github.com/noriahq/noria/transport/gubernator"
 	"github.com/noriahq/noria/transport/gubernatorpb"
-	"github.com/noriahq/noria/transport/internal/describe"
-	"github.com/noriahq/noria/transport/internal/grpctest"
 	"github.com/noriahq/noria/transport/noriapb"
 	"github.com/noriahq/noria/transport/rls"
-	"github.com/noriahq/noria/transport/rls/descriptors"
 )
 
 // quotaFrontends returns each protocol with a monthly quota of one request.
@@ -144,7 +144,7 @@ func TestUnknownSpendIsUnavailable(t *testing.T) {
 func TestImpossibleCostIsNotUnknown(t *testing.T) {
 	quota, denial := bucket.MustParseLimit("quota 5"), bucket.Decision{Degraded: true}
 	for cost, want := range map[int64]bool{5: true, 6: false} {
-		if got := describe.IsUnknown(&denial, &quota, bucket.Share, cost); got != want {
+		if got := problem.IsUnknown(&denial, &quota, bucket.Share, cost); got != want {
 			t.Errorf("a cost of %d is unknown: %t, want %t", cost, got, want)
 		}
 	}

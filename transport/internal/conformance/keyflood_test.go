@@ -12,14 +12,14 @@ import (
 	ratelimitpb "github.com/envoyproxy/go-control-plane/envoy/service/ratelimit/v3"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
+	"github.com/noriahq/noria/internal/policy"
+	"github.com/noriahq/noria/internal/policy/descriptors"
 	"github.com/noriahq/noria/transport/gubernator"
 	pb "github.com/noriahq/noria/transport/gubernatorpb"
 	"github.com/noriahq/noria/transport/middleware"
 	"github.com/noriahq/noria/transport/rls"
-	"github.com/noriahq/noria/transport/rls/descriptors"
 )
 
 // A takeFunc requests one token for user under the named 2/h limit.

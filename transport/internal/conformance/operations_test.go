@@ -26,22 +26,22 @@ import (
 	"google.golang.org/protobuf/types/known/wrapperspb"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/internal/gateway"
+	"github.com/noriahq/noria/internal/policy"
+	"github.com/noriahq/noria/internal/policy/descriptors"
+	"github.com/noriahq/noria/internal/testkit/grpctest"
 	"github.com/noriahq/noria/transport/api"
 	"github.com/noriahq/noria/transport/auth"
 	"github.com/noriahq/noria/transport/client"
-	"github.com/noriahq/noria/transport/gateway"
 	"github.com/noriahq/noria/transport/gubernator"
 	"github.com/noriahq/noria/transport/gubernatorpb"
-	"github.com/noriahq/noria/transport/internal/grpctest"
 	"github.com/noriahq/noria/transport/middleware"
 	"github.com/noriahq/noria/transport/noria"
 	"github.com/noriahq/noria/transport/noria/noriatest"
 	"github.com/noriahq/noria/transport/noriapb"
 	"github.com/noriahq/noria/transport/redis"
 	"github.com/noriahq/noria/transport/rls"
-	"github.com/noriahq/noria/transport/rls/descriptors"
 )
 
 // Each port uses the operations of its n beyond Check.

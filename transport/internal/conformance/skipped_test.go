@@ -13,10 +13,10 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/clustertest"
+	"github.com/noriahq/noria/internal/policy/descriptors"
 	"github.com/noriahq/noria/transport/api"
 	"github.com/noriahq/noria/transport/middleware"
 	"github.com/noriahq/noria/transport/rls"
-	"github.com/noriahq/noria/transport/rls/descriptors"
 )
 
 // startConverged waits for two nodes to converge. Until then a node may bypass its cached denials.

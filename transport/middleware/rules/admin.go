@@ -5,9 +5,9 @@ import (
 	"net/http"
 
 	"github.com/noriahq/noria/cluster"
-	"github.com/noriahq/noria/transport/callers"
-	"github.com/noriahq/noria/transport/internal/admintoken"
-	"github.com/noriahq/noria/transport/internal/problem"
+	"github.com/noriahq/noria/internal/admin/admintoken"
+	"github.com/noriahq/noria/internal/admin/callers"
+	"github.com/noriahq/noria/internal/problem"
 	"github.com/noriahq/noria/transport/middleware"
 )
 

@@ -9,14 +9,13 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/cluster"
-	"github.com/noriahq/noria/transport/admit"
-	"github.com/noriahq/noria/transport/gateway/identity"
-	"github.com/noriahq/noria/transport/internal/callerheaders"
-	"github.com/noriahq/noria/transport/internal/problem"
-	"github.com/noriahq/noria/transport/internal/target"
-	"github.com/noriahq/noria/transport/internal/verdict"
+	"github.com/noriahq/noria/internal/admit"
+	"github.com/noriahq/noria/internal/admit/identity"
+	"github.com/noriahq/noria/internal/admit/target"
+	"github.com/noriahq/noria/internal/admit/verdict"
+	"github.com/noriahq/noria/internal/policy"
+	"github.com/noriahq/noria/internal/problem"
 	"github.com/noriahq/noria/transport/middleware"
 )
 
@@ -71,7 +70,7 @@ func limitsOn(v *admit.Version, on policy.Routing, in *http.Request) ([]middlewa
 	case err != nil:
 		return nil, &verdict.UnknownCaller{Err: fmt.Errorf("%w: %w", middleware.ErrCaller, err), Verdict: q.Verdict}
 	}
-	callerheaders.Replace(in.Header, v.Policy, route, q.Attributes.Caller)
+	admit.ReplaceCallerHeaders(in.Header, v.Policy, route, q.Attributes.Caller)
 	queue := q.Verdict.Queue
 	if unstated := (policy.Queue{Wait: 30 * time.Second, Requests: 1000}); route.Queue == unstated {
 		queue = nil

@@ -12,13 +12,13 @@ import (
 	"fmt"
 	"log/slog"
 
-	"github.com/noriahq/noria/bucket/policy"
-	"github.com/noriahq/noria/bucket/policy/strict"
 	"github.com/noriahq/noria/cluster"
-	"github.com/noriahq/noria/transport/admit"
-	"github.com/noriahq/noria/transport/callers"
+	"github.com/noriahq/noria/internal/admin/callers"
+	"github.com/noriahq/noria/internal/admit"
+	"github.com/noriahq/noria/internal/policy"
+	"github.com/noriahq/noria/internal/policy/strict"
+	"github.com/noriahq/noria/internal/watch"
 	"github.com/noriahq/noria/transport/middleware"
-	"github.com/noriahq/noria/transport/watch"
 )
 
 // Rules are the limits, routes and identities of a policy. They are safe for concurrent use.

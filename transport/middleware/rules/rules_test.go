@@ -17,7 +17,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/transport/gateway/identity"
+	"github.com/noriahq/noria/internal/admit/identity"
 	"github.com/noriahq/noria/transport/middleware"
 	"github.com/noriahq/noria/transport/middleware/rules"
 	"github.com/noriahq/noria/transport/noria"

@@ -29,11 +29,11 @@ import (
 	"strings"
 
 	"github.com/noriahq/noria/cluster"
-	"github.com/noriahq/noria/transport"
-	"github.com/noriahq/noria/transport/clusteradmin"
-	"github.com/noriahq/noria/transport/console"
-	"github.com/noriahq/noria/transport/internal/admintoken"
-	"github.com/noriahq/noria/transport/internal/problem"
+	"github.com/noriahq/noria/internal/admin/admintoken"
+	"github.com/noriahq/noria/internal/admin/clusteradmin"
+	"github.com/noriahq/noria/internal/admin/console"
+	"github.com/noriahq/noria/internal/failure"
+	"github.com/noriahq/noria/internal/problem"
 	"github.com/noriahq/noria/transport/noria"
 )
 
@@ -78,7 +78,7 @@ func New(fleet *noria.Fleet, c Config) (http.Handler, error) {
 	})
 	if token == "" {
 		mux.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) {
-			problem.Of(fmt.Errorf("%w: the admin API is disabled: set noriaadmin.Config.Token", transport.ErrForbidden)).Write(w, r)
+			problem.Of(fmt.Errorf("%w: the admin API is disabled: set noriaadmin.Config.Token", failure.ErrForbidden)).Write(w, r)
 		})
 	} else {
 		mux.Handle("/", admintoken.Require(token, private))

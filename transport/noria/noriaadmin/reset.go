@@ -17,8 +17,8 @@ import (
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/ledger"
 	"github.com/noriahq/noria/cluster/limiter"
+	"github.com/noriahq/noria/internal/problem"
 	"github.com/noriahq/noria/ring"
-	"github.com/noriahq/noria/transport/internal/problem"
 	"github.com/noriahq/noria/transport/middleware"
 	"github.com/noriahq/noria/transport/noria"
 )

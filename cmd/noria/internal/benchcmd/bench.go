@@ -1,4 +1,4 @@
-// Package benchcmd implements noria bench on top of package e2e/bench.
+// Package benchcmd implements noria bench on top of package internal/chaos/bench.
 package benchcmd
 
 import (
@@ -13,11 +13,11 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/bucket/policy/strict"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/cmd/noria/internal/ctl"
 	"github.com/noriahq/noria/cmd/noria/internal/settings"
-	"github.com/noriahq/noria/e2e/bench"
+	"github.com/noriahq/noria/internal/chaos/bench"
+	"github.com/noriahq/noria/internal/policy/strict"
 	"github.com/noriahq/noria/transport/api"
 	"github.com/noriahq/noria/transport/noriapb"
 )

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
-	"github.com/noriahq/noria/e2e/bench"
+	"github.com/noriahq/noria/internal/chaos/bench"
 )
 
 type report bench.Report

@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"github.com/noriahq/noria/cmd/noria/internal/clitest"
-	"github.com/noriahq/noria/e2e/bench"
+	"github.com/noriahq/noria/internal/chaos/bench"
 )
 
 func TestOutput(t *testing.T) { clitest.GoldenOutput(t, "bench", sampleReport(), sampleReport().text) }

@@ -1,4 +1,4 @@
-// Package chaoscmd implements noria chaos on top of package e2e/chaos.
+// Package chaoscmd implements noria chaos on top of package internal/chaos.
 package chaoscmd
 
 import (
@@ -15,7 +15,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
-	"github.com/noriahq/noria/e2e/chaos"
+	"github.com/noriahq/noria/internal/chaos"
 )
 
 // A plan describes one run: its cluster, its load and the faults to inject.

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/noriahq/noria/e2e/chaos"
+	"github.com/noriahq/noria/internal/chaos"
 )
 
 // longHelp is a format string that takes planList.

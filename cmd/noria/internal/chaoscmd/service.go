@@ -9,7 +9,7 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
-	"github.com/noriahq/noria/e2e/chaos"
+	"github.com/noriahq/noria/internal/chaos"
 )
 
 // servicePlan is the built-in plan for a service, unless the user names another. A plan describes a

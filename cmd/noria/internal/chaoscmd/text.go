@@ -9,9 +9,9 @@ import (
 	"strings"
 	"time"
 
-	"github.com/noriahq/noria/bucket/policy/strict"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
-	"github.com/noriahq/noria/e2e/chaos"
+	"github.com/noriahq/noria/internal/chaos"
+	"github.com/noriahq/noria/internal/policy/strict"
 )
 
 // watchChaos returns a callback that redraws the progress line on a terminal.

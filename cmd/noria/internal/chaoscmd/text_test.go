@@ -6,7 +6,7 @@ import (
 
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/cmd/noria/internal/clitest"
-	"github.com/noriahq/noria/e2e/chaos"
+	"github.com/noriahq/noria/internal/chaos"
 )
 
 func TestChaosOutput(t *testing.T) {

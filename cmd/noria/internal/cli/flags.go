@@ -10,7 +10,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/noriahq/noria/bucket/policy/strict"
+	"github.com/noriahq/noria/internal/policy/strict"
 )
 
 // The annotations of a flag.

@@ -7,7 +7,7 @@ import (
 	"math"
 	"strings"
 
-	"github.com/noriahq/noria/transport/redact"
+	"github.com/noriahq/noria/internal/ratelog"
 )
 
 // Logging has the settings of a node's log.
@@ -56,11 +56,11 @@ func withUnit(a slog.Attr) slog.Attr {
 
 func redactErrors(_ []string, a slog.Attr) slog.Attr {
 	if a.Value.Kind() == slog.KindString && a.Key == "err" {
-		return slog.String(a.Key, redact.Error(a.Value.String()))
+		return slog.String(a.Key, ratelog.Redact(a.Value.String()))
 	}
 	if a.Value.Kind() == slog.KindAny {
 		if err, ok := a.Value.Any().(error); ok {
-			return slog.String(a.Key, redact.Error(err.Error()))
+			return slog.String(a.Key, ratelog.Redact(err.Error()))
 		}
 	}
 	return a

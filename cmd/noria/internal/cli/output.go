@@ -11,7 +11,7 @@ import (
 	"unicode"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/bucket/policy/strict"
+	"github.com/noriahq/noria/internal/policy/strict"
 )
 
 // An Output is a command's output format.

@@ -11,7 +11,7 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"github.com/noriahq/noria/bucket/policy/textfile"
+	"github.com/noriahq/noria/internal/textfile"
 )
 
 // ErrSecretAsPath means that a supposed file path may be the secret itself.

@@ -8,8 +8,8 @@ import (
 	"strings"
 	"time"
 
-	"github.com/noriahq/noria/bucket/policy/strict"
 	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/internal/policy/strict"
 )
 
 // A Value is a typed flag value. Its parse errors describe the valid values.

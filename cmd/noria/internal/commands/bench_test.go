@@ -4,9 +4,9 @@ import (
 	"encoding/json"
 	"testing"
 
-	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
-	"github.com/noriahq/noria/e2e/bench"
+	"github.com/noriahq/noria/internal/chaos/bench"
+	"github.com/noriahq/noria/internal/testkit/testtier"
 )
 
 // Every transport counts all requests and respects the limit. With 800 requests for 10 keys, the

@@ -9,8 +9,8 @@ import (
 
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/cmd/noria/internal/settings"
-	"github.com/noriahq/noria/transport/rls/descriptors"
-	"github.com/noriahq/noria/transport/watch"
+	"github.com/noriahq/noria/internal/policy/descriptors"
+	"github.com/noriahq/noria/internal/watch"
 )
 
 // checkRules validates an Envoy rule directory and prints a summary per file.

@@ -11,14 +11,14 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/noriahq/noria/bucket/policy"
-	"github.com/noriahq/noria/bucket/policy/textfile"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/cmd/noria/internal/fleet"
 	"github.com/noriahq/noria/cmd/noria/internal/pki"
 	"github.com/noriahq/noria/cmd/noria/internal/server"
 	"github.com/noriahq/noria/cmd/noria/internal/settings"
-	"github.com/noriahq/noria/transport/watch"
+	"github.com/noriahq/noria/internal/policy"
+	"github.com/noriahq/noria/internal/textfile"
+	"github.com/noriahq/noria/internal/watch"
 )
 
 func newConfig(p *cli.Process) *cobra.Command {

@@ -8,9 +8,9 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
-	"github.com/noriahq/noria/transport/gateway/identity"
+	"github.com/noriahq/noria/internal/admit/identity"
+	"github.com/noriahq/noria/internal/testkit/testtier"
 )
 
 // writeTree creates files in a temporary directory. Contents of "-> TARGET" make a symlink.

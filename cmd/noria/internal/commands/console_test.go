@@ -6,8 +6,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cmd/noria/internal/adminapi"
+	"github.com/noriahq/noria/internal/testkit/testtier"
 )
 
 // Without admin tokens, local callers may see keys and make changes unless --admin-needs-token is

@@ -13,9 +13,9 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/cmd/noria/internal/fleet"
+	"github.com/noriahq/noria/internal/testkit/testtier"
 )
 
 // Every documented or generated policy with a credential must reject anonymous callers.

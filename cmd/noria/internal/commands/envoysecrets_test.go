@@ -5,8 +5,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cmd/noria/internal/settings"
+	"github.com/noriahq/noria/internal/testkit/testtier"
 )
 
 // ratelimit returns a debug-level ratelimit command that fails on a busy port before connecting anywhere.

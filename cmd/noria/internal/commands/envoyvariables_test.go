@@ -13,9 +13,9 @@ import (
 	"github.com/spf13/pflag"
 	"google.golang.org/grpc/credentials/insecure"
 
-	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/cmd/noria/internal/settings"
+	"github.com/noriahq/noria/internal/testkit/testtier"
 )
 
 // envoySettings lists the variables in envoyproxy/ratelimit's src/settings/settings.go with

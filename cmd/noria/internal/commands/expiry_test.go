@@ -23,9 +23,9 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/health/grpc_health_v1"
 
-	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cmd/noria/internal/pki"
-	"github.com/noriahq/noria/transport/certs"
+	"github.com/noriahq/noria/internal/port/certs"
+	"github.com/noriahq/noria/internal/testkit/testtier"
 )
 
 // Clients of all ports reconnect without a failed call.

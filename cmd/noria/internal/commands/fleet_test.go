@@ -12,13 +12,13 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/cmd/noria/internal/clitest"
 	"github.com/noriahq/noria/cmd/noria/internal/fleet"
 	"github.com/noriahq/noria/cmd/noria/internal/settings"
-	"github.com/noriahq/noria/transport/clusteradmin"
+	"github.com/noriahq/noria/internal/admin/clusteradmin"
+	"github.com/noriahq/noria/internal/testkit/testtier"
 )
 
 // startFleet runs noria fleet, a local cluster, on free ports and waits for convergence.

@@ -6,10 +6,10 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
-	"github.com/noriahq/noria/transport/console"
+	"github.com/noriahq/noria/internal/admin/console"
+	"github.com/noriahq/noria/internal/testkit/testtier"
 )
 
 // events and top reconnect after a restart, report the outage and repeat no event.

@@ -14,11 +14,11 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus/testutil/promlint"
 
-	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/cmd/noria/internal/clitest"
 	"github.com/noriahq/noria/cmd/noria/internal/fleet"
-	"github.com/noriahq/noria/transport/gateway/demo"
+	"github.com/noriahq/noria/internal/gateway/demo"
+	"github.com/noriahq/noria/internal/testkit/testtier"
 )
 
 func TestGatewayServesTLSAndHTTP2(t *testing.T) {

@@ -13,7 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
-	"github.com/noriahq/noria/e2e/oracle"
+	"github.com/noriahq/noria/internal/chaos/oracle"
 )
 
 type judgeOptions struct {

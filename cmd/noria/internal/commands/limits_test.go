@@ -13,9 +13,9 @@ import (
 	"testing"
 	"unicode"
 
-	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
-	"github.com/noriahq/noria/transport/callers"
+	"github.com/noriahq/noria/internal/admin/callers"
+	"github.com/noriahq/noria/internal/testkit/testtier"
 )
 
 const annsKey = "key-of-ann-0123456789"

@@ -3,7 +3,7 @@ package commands
 import (
 	"testing"
 
-	"github.com/noriahq/noria/bucket/testtier"
+	"github.com/noriahq/noria/internal/testkit/testtier"
 )
 
 func TestWideProxyProtocolRangeWarns(t *testing.T) {

@@ -10,10 +10,10 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cmd/noria/internal/adminapi"
 	"github.com/noriahq/noria/cmd/noria/internal/listener"
-	"github.com/noriahq/noria/transport/bearer"
+	"github.com/noriahq/noria/internal/port/bearer"
+	"github.com/noriahq/noria/internal/testkit/testtier"
 )
 
 // Forgetting members needs an admin token if any exist. Otherwise, only DNS rebinding is blocked.

@@ -8,10 +8,10 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/cmd/noria/internal/ctl"
 	"github.com/noriahq/noria/cmd/noria/internal/pki"
+	"github.com/noriahq/noria/internal/testkit/testtier"
 )
 
 // setAddresses writes a running node's addresses into its configuration.

@@ -8,9 +8,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/cmd/noria/internal/server"
+	"github.com/noriahq/noria/internal/testkit/testtier"
 )
 
 // listenNotify fakes systemd's notification socket.

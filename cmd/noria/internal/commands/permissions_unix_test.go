@@ -9,9 +9,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/cmd/noria/internal/settings"
+	"github.com/noriahq/noria/internal/testkit/testtier"
 )
 
 // exposeTempDirs makes t's directories world-accessible, or skips the test if a parent prevents it.

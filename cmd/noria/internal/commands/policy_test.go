@@ -11,10 +11,10 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/cmd/noria/internal/fleet"
 	"github.com/noriahq/noria/cmd/noria/internal/settings"
+	"github.com/noriahq/noria/internal/policy"
 )
 
 func writeConfig(t *testing.T, text string) string {
@@ -74,7 +74,7 @@ func TestPolicyInFile(t *testing.T) {
 }
 
 func TestSchemaHasSections(t *testing.T) {
-	b, err := os.ReadFile("../../../../bucket/policy/noria.schema.json")
+	b, err := os.ReadFile("../../../../docs/reference/noria.schema.json")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -11,10 +11,10 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/noriahq/noria/bucket/policy"
-	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/cmd/noria/internal/settings"
+	"github.com/noriahq/noria/internal/policy"
+	"github.com/noriahq/noria/internal/testkit/testtier"
 )
 
 // config check and serve reject the same settings beside a policy, with an error that names the fix.

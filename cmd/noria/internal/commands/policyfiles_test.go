@@ -7,9 +7,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
-	"github.com/noriahq/noria/transport/gateway/identity"
+	"github.com/noriahq/noria/internal/admit/identity"
+	"github.com/noriahq/noria/internal/testkit/testtier"
 )
 
 // Files are found from any working directory, and errors show the path tried.

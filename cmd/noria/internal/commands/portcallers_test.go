@@ -32,8 +32,8 @@ import (
 	"github.com/noriahq/noria/cmd/noria/internal/ctl"
 	"github.com/noriahq/noria/cmd/noria/internal/pki"
 	"github.com/noriahq/noria/cmd/noria/internal/server"
-	"github.com/noriahq/noria/transport/bearer"
-	"github.com/noriahq/noria/transport/certs"
+	"github.com/noriahq/noria/internal/port/bearer"
+	"github.com/noriahq/noria/internal/port/certs"
 )
 
 // An authFixture holds a node's credential files and callers with each kind of credential.

@@ -17,10 +17,10 @@ import (
 
 	"google.golang.org/grpc"
 
-	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cmd/noria/internal/listener"
 	"github.com/noriahq/noria/cmd/noria/internal/server"
 	"github.com/noriahq/noria/cmd/noria/internal/settings"
+	"github.com/noriahq/noria/internal/testkit/testtier"
 	"github.com/noriahq/noria/transport/peerpb"
 	"github.com/noriahq/noria/transport/redis"
 	"github.com/noriahq/noria/transport/rls"

@@ -11,8 +11,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
+	"github.com/noriahq/noria/internal/testkit/testtier"
 )
 
 // runCLI runs a command to completion.

@@ -26,11 +26,11 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/status"
 
-	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/cmd/noria/internal/settings"
-	"github.com/noriahq/noria/transport/certs"
-	"github.com/noriahq/noria/transport/rls/xds/xdstest"
+	"github.com/noriahq/noria/internal/policy/xds/xdstest"
+	"github.com/noriahq/noria/internal/port/certs"
+	"github.com/noriahq/noria/internal/testkit/testtier"
 )
 
 // ratelimitPortEnv selects free loopback ports.

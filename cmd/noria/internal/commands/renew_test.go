@@ -15,7 +15,7 @@ import (
 
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/cmd/noria/internal/pki"
-	"github.com/noriahq/noria/transport/certs"
+	"github.com/noriahq/noria/internal/port/certs"
 )
 
 // A secureDir is the output of config init --tls.

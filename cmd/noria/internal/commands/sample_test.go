@@ -7,7 +7,7 @@ import (
 	"sync"
 	"testing"
 
-	"github.com/noriahq/noria/bucket/testtier"
+	"github.com/noriahq/noria/internal/testkit/testtier"
 )
 
 // The sample policy admits six concurrent free-tier requests, even with a coding agent's large max_tokens.

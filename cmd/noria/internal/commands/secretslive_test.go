@@ -18,9 +18,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cmd/noria/internal/pki"
-	"github.com/noriahq/noria/transport/gateway/identity"
+	"github.com/noriahq/noria/internal/admit/identity"
+	"github.com/noriahq/noria/internal/testkit/testtier"
 )
 
 // gatewayKey is a client's API key, which must never reach an upstream.

@@ -12,10 +12,10 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/cmd/noria/internal/pki"
 	"github.com/noriahq/noria/cmd/noria/internal/server"
+	"github.com/noriahq/noria/internal/testkit/testtier"
 )
 
 // config init keeps secrets private, can add nodes, and overwrites only with --force.

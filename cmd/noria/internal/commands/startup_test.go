@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/noriahq/noria/bucket/testtier"
+	"github.com/noriahq/noria/internal/testkit/testtier"
 )
 
 // A gateway that has not joined yet holds a request until it has. Meanwhile its probes respond, and

@@ -8,8 +8,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
+	"github.com/noriahq/noria/internal/testkit/testtier"
 )
 
 // limitPolicy returns a policy whose only limit, l, has the given fields.

@@ -7,8 +7,8 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
+	"github.com/noriahq/noria/internal/testkit/testtier"
 )
 
 // A route that only serves /v1/auth cannot count by status. Reloads, config check and serve all reject it.

@@ -87,7 +87,7 @@ func TestRoutesStay(t *testing.T) {
 }
 
 func TestPolicyFieldsStay(t *testing.T) {
-	text, err := os.ReadFile("../../../../bucket/policy/noria.schema.json")
+	text, err := os.ReadFile("../../../../docs/reference/noria.schema.json")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -16,9 +16,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/cmd/noria/internal/settings"
+	"github.com/noriahq/noria/internal/testkit/testtier"
 )
 
 // Log and access log keys keep their names and JSON types. The test reads the source, because most

@@ -22,9 +22,9 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
 
-	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/cmd/noria/internal/fleet"
+	"github.com/noriahq/noria/internal/testkit/testtier"
 )
 
 // A collector is an OTLP receiver, over HTTP and gRPC.

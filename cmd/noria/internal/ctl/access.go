@@ -12,12 +12,12 @@ import (
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
 
-	"github.com/noriahq/noria/bucket/policy/textfile"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/cmd/noria/internal/pki"
 	"github.com/noriahq/noria/cmd/noria/internal/settings"
-	"github.com/noriahq/noria/transport/bearer"
-	"github.com/noriahq/noria/transport/certs"
+	"github.com/noriahq/noria/internal/port/bearer"
+	"github.com/noriahq/noria/internal/port/certs"
+	"github.com/noriahq/noria/internal/textfile"
 )
 
 // Access holds a command's TLS settings and credentials. The zero value uses neither.

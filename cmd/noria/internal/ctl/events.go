@@ -13,8 +13,8 @@ import (
 
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
+	"github.com/noriahq/noria/internal/admin/console"
 	"github.com/noriahq/noria/ring"
-	"github.com/noriahq/noria/transport/console"
 )
 
 // NewEvents returns the events command.

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
-	"github.com/noriahq/noria/transport/console"
+	"github.com/noriahq/noria/internal/admin/console"
 )
 
 const (

@@ -14,11 +14,11 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/noriahq/noria/bucket/policy/textfile"
 	"github.com/noriahq/noria/cluster/gossip"
 	"github.com/noriahq/noria/cmd/noria/internal/adminapi"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
-	"github.com/noriahq/noria/transport/keys"
+	"github.com/noriahq/noria/internal/admin/keys"
+	"github.com/noriahq/noria/internal/textfile"
 )
 
 // NewKeys returns the keys command.

@@ -17,8 +17,8 @@ import (
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cmd/noria/internal/adminapi"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
+	"github.com/noriahq/noria/internal/admin/clusteradmin"
 	"github.com/noriahq/noria/ring"
-	"github.com/noriahq/noria/transport/clusteradmin"
 )
 
 // NewMembers returns the members command.

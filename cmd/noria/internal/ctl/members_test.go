@@ -8,7 +8,7 @@ import (
 
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
-	"github.com/noriahq/noria/transport/clusteradmin"
+	"github.com/noriahq/noria/internal/admin/clusteradmin"
 )
 
 func TestMembersText(t *testing.T) {

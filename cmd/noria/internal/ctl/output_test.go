@@ -7,7 +7,7 @@ import (
 
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cmd/noria/internal/clitest"
-	"github.com/noriahq/noria/transport/clusteradmin"
+	"github.com/noriahq/noria/internal/admin/clusteradmin"
 	"github.com/noriahq/noria/transport/noriapb"
 )
 

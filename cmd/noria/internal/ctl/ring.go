@@ -9,7 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
-	"github.com/noriahq/noria/transport/clusteradmin"
+	"github.com/noriahq/noria/internal/admin/clusteradmin"
 )
 
 // NewRing returns the ring command.

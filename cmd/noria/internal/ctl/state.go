@@ -11,7 +11,7 @@ import (
 
 	"github.com/noriahq/noria/cmd/noria/internal/adminapi"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
-	"github.com/noriahq/noria/transport/clusteradmin"
+	"github.com/noriahq/noria/internal/admin/clusteradmin"
 )
 
 const beginAnewWarning = `Keys with unknown spend resume from their known usage, usually zero. They can spend their quotas again, even with

@@ -12,8 +12,8 @@ import (
 
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
+	"github.com/noriahq/noria/internal/admin/console"
 	"github.com/noriahq/noria/ring"
-	"github.com/noriahq/noria/transport/console"
 	"github.com/noriahq/noria/transport/noriapb"
 )
 

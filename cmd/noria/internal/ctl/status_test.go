@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/cluster"
-	"github.com/noriahq/noria/transport/console"
+	"github.com/noriahq/noria/internal/admin/console"
 )
 
 // The missing quorum comes first, its fix appears once, and no figure contradicts it.

@@ -13,7 +13,7 @@ import (
 	"golang.org/x/term"
 
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
-	"github.com/noriahq/noria/transport/console"
+	"github.com/noriahq/noria/internal/admin/console"
 )
 
 // NewTop returns the top command.

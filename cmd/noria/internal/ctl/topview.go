@@ -11,7 +11,7 @@ import (
 
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
-	"github.com/noriahq/noria/transport/console"
+	"github.com/noriahq/noria/internal/admin/console"
 )
 
 // narrow is the screen width below which less important columns are hidden.

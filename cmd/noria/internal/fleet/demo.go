@@ -12,11 +12,11 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/cmd/noria/internal/listener"
+	"github.com/noriahq/noria/internal/gateway/demo"
+	"github.com/noriahq/noria/internal/policy"
 	"github.com/noriahq/noria/transport/api"
-	"github.com/noriahq/noria/transport/gateway/demo"
 )
 
 // SamplePolicy is the policy of fleet --demo.

@@ -5,8 +5,8 @@ import (
 	"errors"
 	"os"
 
-	"github.com/noriahq/noria/bucket/policy"
-	"github.com/noriahq/noria/bucket/policy/strict"
+	"github.com/noriahq/noria/internal/policy"
+	"github.com/noriahq/noria/internal/policy/strict"
 )
 
 // budgetsPolicy is separate because the sample policy must work without a price file.

@@ -16,12 +16,12 @@ import (
 	"github.com/spf13/pflag"
 	"golang.org/x/sync/errgroup"
 
-	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/cmd/noria/internal/pki"
 	"github.com/noriahq/noria/cmd/noria/internal/server"
 	"github.com/noriahq/noria/cmd/noria/internal/settings"
+	"github.com/noriahq/noria/internal/policy"
 )
 
 // Fleet holds the command's settings.

@@ -15,7 +15,7 @@ import (
 
 	"github.com/noriahq/noria/bucket/keyparts"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
-	"github.com/noriahq/noria/transport/callers"
+	"github.com/noriahq/noria/internal/admin/callers"
 )
 
 func newSet(p *cli.Process) *cobra.Command {

@@ -19,7 +19,7 @@ import (
 
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/cmd/noria/internal/ctl"
-	"github.com/noriahq/noria/transport/callers"
+	"github.com/noriahq/noria/internal/admin/callers"
 )
 
 // A client calls the admin API and prints the responses.

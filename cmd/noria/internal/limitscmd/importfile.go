@@ -13,9 +13,9 @@ import (
 	"unicode"
 	"unicode/utf8"
 
-	"github.com/noriahq/noria/bucket/policy/strict"
-	"github.com/noriahq/noria/bucket/policy/textfile"
-	"github.com/noriahq/noria/transport/callers"
+	"github.com/noriahq/noria/internal/admin/callers"
+	"github.com/noriahq/noria/internal/policy/strict"
+	"github.com/noriahq/noria/internal/textfile"
 )
 
 const maxImportBytes = 256 << 20

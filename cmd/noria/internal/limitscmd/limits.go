@@ -11,7 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
-	"github.com/noriahq/noria/transport/callers"
+	"github.com/noriahq/noria/internal/admin/callers"
 )
 
 // NewLimits returns the limits command.

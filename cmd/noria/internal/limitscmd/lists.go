@@ -11,7 +11,7 @@ import (
 
 	"github.com/noriahq/noria/cluster/ledger"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
-	"github.com/noriahq/noria/transport/callers"
+	"github.com/noriahq/noria/internal/admin/callers"
 )
 
 // addFilter adds the LIMIT argument and --name, and returns a function that builds their query.

@@ -16,7 +16,7 @@ import (
 	"github.com/noriahq/noria/bucket/keyparts"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/cmd/noria/internal/ctl"
-	"github.com/noriahq/noria/transport/callers"
+	"github.com/noriahq/noria/internal/admin/callers"
 )
 
 // maxReportBytes allows 1 KiB for each of cluster.MaxListed keys.

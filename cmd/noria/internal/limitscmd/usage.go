@@ -12,10 +12,10 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/noriahq/noria/bucket/keyparts"
-	"github.com/noriahq/noria/bucket/money"
-	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
-	"github.com/noriahq/noria/transport/callers"
+	"github.com/noriahq/noria/internal/admin/callers"
+	"github.com/noriahq/noria/internal/money"
+	"github.com/noriahq/noria/internal/policy"
 )
 
 // unknown replaces a figure that no holder has vouched for.

@@ -5,8 +5,8 @@ import (
 	"testing"
 	"time"
 
-	"github.com/noriahq/noria/bucket/money"
-	"github.com/noriahq/noria/transport/callers"
+	"github.com/noriahq/noria/internal/admin/callers"
+	"github.com/noriahq/noria/internal/money"
 )
 
 // Unknown spend is shown as bounds.

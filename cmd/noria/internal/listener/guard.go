@@ -6,10 +6,10 @@ import (
 	"net/http"
 	"slices"
 
-	"github.com/noriahq/noria/transport"
+	"github.com/noriahq/noria/internal/failure"
+	"github.com/noriahq/noria/internal/port/bearer"
+	"github.com/noriahq/noria/internal/port/certs"
 	"github.com/noriahq/noria/transport/api"
-	"github.com/noriahq/noria/transport/bearer"
-	"github.com/noriahq/noria/transport/certs"
 )
 
 // An Access is a route's authorization level. A port with a zero Access fails to open.
@@ -94,7 +94,7 @@ func (k *Guard) require(a Access, h http.Handler) http.Handler {
 	if (a == Reader || a == Writer) && k.Admins == nil { // no token would help, so suppress the browser's prompt
 		g.Refuse = func(w http.ResponseWriter, r *http.Request, _ error) {
 			w.Header().Del("WWW-Authenticate")
-			writeRejection(w, r, fmt.Errorf("%w: %s", transport.ErrForbidden, k.WhyNot(r)))
+			writeRejection(w, r, fmt.Errorf("%w: %s", failure.ErrForbidden, k.WhyNot(r)))
 		}
 	}
 	return g.Wrap(h)
@@ -105,7 +105,7 @@ func (k *Guard) sameOrigin(a Access, h http.Handler) http.Handler {
 	guard := http.NewCrossOriginProtection()
 	if !k.Browsers || a == Writer {
 		guard.SetDenyHandler(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			writeRejection(w, r, fmt.Errorf("%w: call this API from your backend instead of a browser", transport.ErrForeignPage))
+			writeRejection(w, r, fmt.Errorf("%w: call this API from your backend instead of a browser", failure.ErrForeignPage))
 		}))
 	}
 	return guard.Handler(h)

@@ -5,7 +5,7 @@ import (
 	"net/http"
 	"net/netip"
 
-	"github.com/noriahq/noria/transport/bearer"
+	"github.com/noriahq/noria/internal/port/bearer"
 )
 
 // SeesKeys reports whether the caller may see keys and caller names. With NeedsAdmin, that takes an

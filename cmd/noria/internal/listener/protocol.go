@@ -17,12 +17,12 @@ import (
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
 
+	"github.com/noriahq/noria/cmd/noria/internal/traces"
+	"github.com/noriahq/noria/internal/port/bearer"
+	"github.com/noriahq/noria/internal/port/reconnect"
+	"github.com/noriahq/noria/internal/port/shed"
 	"github.com/noriahq/noria/transport/api"
-	"github.com/noriahq/noria/transport/bearer"
 	"github.com/noriahq/noria/transport/metrics"
-	"github.com/noriahq/noria/transport/reconnect"
-	"github.com/noriahq/noria/transport/shed"
-	"github.com/noriahq/noria/transport/traces"
 )
 
 // A Protocol declares what a port serves: HTTP, GRPC or TCP.

@@ -4,7 +4,7 @@ import (
 	"net/http"
 	"strings"
 
-	"github.com/noriahq/noria/transport/shed"
+	"github.com/noriahq/noria/internal/port/shed"
 )
 
 // A Route is a path of an HTTP port, or a method of a gRPC port.

@@ -15,7 +15,7 @@ import (
 	"golang.org/x/term"
 
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
-	"github.com/noriahq/noria/transport/gateway/identity"
+	"github.com/noriahq/noria/internal/admit/identity"
 )
 
 const (

@@ -12,11 +12,11 @@ import (
 	"unicode"
 	"unicode/utf8"
 
-	"github.com/noriahq/noria/bucket/policy/textfile"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/cmd/noria/internal/server"
+	"github.com/noriahq/noria/internal/port/certs"
+	"github.com/noriahq/noria/internal/textfile"
 	"github.com/noriahq/noria/ring"
-	"github.com/noriahq/noria/transport/certs"
 )
 
 func (i *generator) writeSecureCluster(program string, names []string) error {

@@ -13,7 +13,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
-	"github.com/noriahq/noria/transport/certs"
+	"github.com/noriahq/noria/internal/port/certs"
 )
 
 // NewConfigRenew returns the config renew command.

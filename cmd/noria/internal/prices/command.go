@@ -11,8 +11,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/noriahq/noria/bucket/policy/textfile"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
+	"github.com/noriahq/noria/internal/textfile"
 )
 
 // maxListBytes is ten times the list's size in LiteLLM 1.115.

@@ -12,7 +12,7 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/noriahq/noria/bucket/usage"
+	"github.com/noriahq/noria/internal/money"
 )
 
 var (
@@ -29,7 +29,7 @@ var (
 // A conversion reads one of LiteLLM's entries.
 type conversion struct {
 	entry   entry
-	sources map[usage.Kind]string // the fields with base token prices
+	sources map[money.Kind]string // the fields with base token prices
 	read    map[string]bool       // fields consumed
 	err     error                 // the first bad price
 }
@@ -44,9 +44,9 @@ func convertEntry(e entry) (*model, error) {
 	c.sources = sourcesOf(e)
 	c.readTokens(m)
 	base := m.tiers[""][0]
-	isPriced := base[usage.Input]+base[usage.Output] > 0
+	isPriced := base[money.Input]+base[money.Output] > 0
 	c.readUnitPrices(base, isPriced)
-	m.multipliers, m.searchesPerPrompt = c.readMultipliers(), base[usage.Searches] > 0 && e.billsSearchPerPrompt()
+	m.multipliers, m.searchesPerPrompt = c.readMultipliers(), base[money.Searches] > 0 && e.billsSearchPerPrompt()
 	if err := completeBasePrices(base, e.text("mode"), isPriced); c.err != nil || err != nil {
 		return nil, cmp.Or(c.err, err)
 	}
@@ -75,22 +75,22 @@ func isZero(v any) bool {
 // completeBasePrices zeroes input or output prices that the mode lacks, and otherwise requires
 // them. LiteLLM writes 0 for unknown prices, so only moderation can be free.
 func completeBasePrices(base prices, mode string, hasTokenPrices bool) error {
-	_, hasInput := base[usage.Input]
-	_, hasOutput := base[usage.Output]
+	_, hasInput := base[money.Input]
+	_, hasOutput := base[money.Output]
 	writesText := mode == "chat" || mode == "completion" || mode == "responses"
 	switch {
-	case hasTokenPrices && hasInput && hasOutput && writesText && min(base[usage.Input], base[usage.Output]) == 0:
+	case hasTokenPrices && hasInput && hasOutput && writesText && min(base[money.Input], base[money.Output]) == 0:
 		return errors.New("its input or output price is 0, which may mean unknown")
 	case hasTokenPrices && hasInput && (hasOutput || mode == "embedding" || mode == "rerank"):
 	case hasTokenPrices:
 		return errors.New("it has an input or an output price, but not both")
-	case base[usage.Seconds]+base[usage.Images] > 0, mode == "moderation" && hasInput:
+	case base[money.Seconds]+base[money.Images] > 0, mode == "moderation" && hasInput:
 	case hasInput:
 		return errors.New("its tokens cost 0, which may mean unknown")
 	default:
 		return errors.New("it has no price for tokens, seconds or images")
 	}
-	for _, k := range []usage.Kind{usage.Input, usage.Output} {
+	for _, k := range []money.Kind{money.Input, money.Output} {
 		if _, has := base[k]; !has {
 			base[k] = 0
 		}
@@ -102,22 +102,22 @@ func (e entry) makesImages() bool { return strings.HasPrefix(e.text("mode"), "im
 
 // sourcesOf returns the field with each token kind's base price. The gateway cannot distinguish
 // image tokens, so image models use their price for all tokens.
-func sourcesOf(e entry) map[usage.Kind]string {
-	candidates := map[usage.Kind][]string{
-		usage.Input:          {"input_cost_per_token"},
-		usage.Cached:         {"cache_read_input_token_cost", "input_cost_per_token_cache_hit"},
-		usage.CacheWrite:     {"cache_creation_input_token_cost"},
-		usage.CacheWriteLong: {"cache_creation_input_token_cost_above_1hr", "cache_creation_input_token_cost_above_12hr"},
-		usage.InputAudio:     {"input_cost_per_audio_token"},
-		usage.Output:         {"output_cost_per_token"},
-		usage.Reasoning:      {"output_cost_per_reasoning_token"},
-		usage.OutputAudio:    {"output_cost_per_audio_token"},
+func sourcesOf(e entry) map[money.Kind]string {
+	candidates := map[money.Kind][]string{
+		money.Input:          {"input_cost_per_token"},
+		money.Cached:         {"cache_read_input_token_cost", "input_cost_per_token_cache_hit"},
+		money.CacheWrite:     {"cache_creation_input_token_cost"},
+		money.CacheWriteLong: {"cache_creation_input_token_cost_above_1hr", "cache_creation_input_token_cost_above_12hr"},
+		money.InputAudio:     {"input_cost_per_audio_token"},
+		money.Output:         {"output_cost_per_token"},
+		money.Reasoning:      {"output_cost_per_reasoning_token"},
+		money.OutputAudio:    {"output_cost_per_audio_token"},
 	}
 	if e.makesImages() {
-		candidates[usage.Input] = slices.Insert(candidates[usage.Input], 0, "input_cost_per_image_token")
-		candidates[usage.Output] = slices.Insert(candidates[usage.Output], 0, "output_cost_per_image_token")
+		candidates[money.Input] = slices.Insert(candidates[money.Input], 0, "input_cost_per_image_token")
+		candidates[money.Output] = slices.Insert(candidates[money.Output], 0, "output_cost_per_image_token")
 	}
-	sources := map[usage.Kind]string{}
+	sources := map[money.Kind]string{}
 	for k, names := range candidates {
 		sources[k] = names[max(0, slices.IndexFunc(names, func(name string) bool { return e[name] != nil }))]
 	}
@@ -140,8 +140,8 @@ func (c *conversion) readTokens(m *model) {
 }
 
 // setToken keeps a price of 0 only for input, output and cache reads. For other kinds, it means no surcharge.
-func (c *conversion) setToken(to prices, k usage.Kind, name string, v any) {
-	if n := c.price(name, v); n > 0 || k == usage.Input || k == usage.Output || k == usage.Cached {
+func (c *conversion) setToken(to prices, k money.Kind, name string, v any) {
+	if n := c.price(name, v); n > 0 || k == money.Input || k == money.Output || k == money.Cached {
 		to[k] = n
 	}
 }
@@ -172,7 +172,7 @@ func (c *conversion) readRanges(m *model) {
 // readUnitPrices reads the prices of searches, images and seconds. The last two restate any token
 // prices and must not be charged twice.
 func (c *conversion) readUnitPrices(base prices, hasTokenPrices bool) {
-	raise := func(k usage.Kind, names ...string) {
+	raise := func(k money.Kind, names ...string) {
 		for _, name := range names {
 			if v := c.entry[name]; v != nil {
 				base[k] = max(base[k], c.price(name, v))
@@ -182,15 +182,15 @@ func (c *conversion) readUnitPrices(base prices, hasTokenPrices bool) {
 	const searches = "search_context_cost_per_query"
 	bySize, _ := c.entry[searches].(map[string]any)
 	for _, v := range bySize {
-		base[usage.Searches] = max(base[usage.Searches], c.price(searches, v))
+		base[money.Searches] = max(base[money.Searches], c.price(searches, v))
 	}
 	switch mode := c.entry.text("mode"); {
 	case c.entry.makesImages() && c.entry["output_cost_per_image_token"] != nil && hasTokenPrices:
-		base[usage.Images] = 0
+		base[money.Images] = 0
 	case c.entry.makesImages():
-		raise(usage.Images, "output_cost_per_image", "input_cost_per_image")
+		raise(money.Images, "output_cost_per_image", "input_cost_per_image")
 	case !hasTokenPrices && (mode == "audio_transcription" || mode == "video_generation"):
-		raise(usage.Seconds, "input_cost_per_second", "output_cost_per_second", "output_cost_per_video_per_second")
+		raise(money.Seconds, "input_cost_per_second", "output_cost_per_second", "output_cost_per_video_per_second")
 	}
 }
 

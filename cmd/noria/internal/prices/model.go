@@ -10,13 +10,12 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/noriahq/noria/bucket/money"
-	"github.com/noriahq/noria/bucket/usage"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
+	"github.com/noriahq/noria/internal/money"
 )
 
 // prices are in 10^-12 dollars per token, second, image or search.
-type prices map[usage.Kind]int64
+type prices map[money.Kind]int64
 
 // priceSteps maps a prompt size to the prices above it. Step 0 has the base prices.
 type priceSteps map[int64]prices
@@ -63,20 +62,20 @@ func (m *model) fill() {
 // fillFrom derives missing token prices from other. Prices equal to input or output stay equal;
 // others scale up with them, but never down. Long cache writes keep their ratio to short ones.
 func (p prices) fillFrom(other prices) {
-	for k := range usage.Seconds {
+	for k := range money.Seconds {
 		_, isStated := p[k]
 		price, has := other[k]
 		if isStated || !has {
 			continue
 		}
-		general := k / usage.Output * usage.Output // Input or Output, which come before their other kinds
-		if k == usage.CacheWriteLong && other[usage.CacheWrite] > 0 {
-			general = usage.CacheWrite
+		general := k / money.Output * money.Output // Input or Output, which come before their other kinds
+		if k == money.CacheWriteLong && other[money.CacheWrite] > 0 {
+			general = money.CacheWrite
 		}
 		switch was, is := other[general], p[general]; {
 		case k != general && price == was:
 			p[k] = is
-		case was > 0 && (is > was || general == usage.CacheWrite):
+		case was > 0 && (is > was || general == money.CacheWrite):
 			p[k] = int64(min(math.Round(float64(price)*float64(is)/float64(was)), 1e18))
 		default:
 			p[k] = price
@@ -154,7 +153,7 @@ func (l priceSteps) steps() (fields []string) {
 func (p prices) fields() (fields []string) {
 	for _, k := range slices.Sorted(maps.Keys(p)) {
 		places := 6 // for a million tokens
-		if k >= usage.Seconds {
+		if k >= money.Seconds {
 			places = 12
 		}
 		digits := fmt.Sprintf("%0*d", places+1, p[k])

@@ -9,7 +9,7 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
-	"github.com/noriahq/noria/bucket/money"
+	"github.com/noriahq/noria/internal/money"
 )
 
 var update = flag.Bool("update", false, "rewrite the results in testdata")

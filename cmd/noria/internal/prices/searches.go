@@ -4,7 +4,7 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/noriahq/noria/bucket/usage"
+	"github.com/noriahq/noria/internal/money"
 )
 
 // LiteLLM omits the search price of many models, including some of Codex's, which offers web search
@@ -25,10 +25,10 @@ func usualSearchPrices(all map[string]entry) map[string]searchPrice {
 	counts, usual := map[offer]int{}, map[string]searchPrice{}
 	for _, name := range slices.Sorted(maps.Keys(all)) { // so that ties are stable
 		m, err := convertEntry(all[name])
-		if err != nil || m.tiers[""][0][usage.Searches] == 0 {
+		if err != nil || m.tiers[""][0][money.Searches] == 0 {
 			continue
 		}
-		o := offer{all[name].provider(), searchPrice{m.tiers[""][0][usage.Searches], m.searchesPerPrompt}}
+		o := offer{all[name].provider(), searchPrice{m.tiers[""][0][money.Searches], m.searchesPerPrompt}}
 		counts[o]++
 		if counts[o] > counts[offer{o.provider, usual[o.provider]}] {
 			usual[o.provider] = o.price
@@ -41,11 +41,11 @@ func usualSearchPrices(all map[string]entry) map[string]searchPrice {
 // It reports whether it did.
 func (m *model) assumeSearchPrice(e entry, usual map[string]searchPrice) bool {
 	base := m.tiers[""][0]
-	_, isListed := base[usage.Searches]
+	_, isListed := base[money.Searches]
 	price, isKnown := usual[e.provider()]
 	if mode := e.text("mode"); isListed || !isKnown || mode != "chat" && mode != "responses" {
 		return false
 	}
-	base[usage.Searches], m.searchesPerPrompt = price.each, price.perPrompt
+	base[money.Searches], m.searchesPerPrompt = price.each, price.perPrompt
 	return true
 }

@@ -8,8 +8,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/noriahq/noria/bucket/money"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
+	"github.com/noriahq/noria/internal/money"
 )
 
 type importOptions struct {

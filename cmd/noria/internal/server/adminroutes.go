@@ -7,9 +7,9 @@ import (
 
 	"github.com/noriahq/noria/cmd/noria/internal/adminapi"
 	"github.com/noriahq/noria/cmd/noria/internal/listener"
+	"github.com/noriahq/noria/internal/admin/callers"
+	"github.com/noriahq/noria/internal/admin/clusteradmin"
 	"github.com/noriahq/noria/transport/api"
-	"github.com/noriahq/noria/transport/callers"
-	"github.com/noriahq/noria/transport/clusteradmin"
 	"github.com/noriahq/noria/transport/metrics"
 )
 

@@ -6,9 +6,9 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/cmd/noria/internal/settings"
+	"github.com/noriahq/noria/internal/port/proxyheader"
+	"github.com/noriahq/noria/internal/port/shed"
 	"github.com/noriahq/noria/transport/metrics"
-	"github.com/noriahq/noria/transport/proxyheader"
-	"github.com/noriahq/noria/transport/shed"
 )
 
 // newGate returns the load shedder.

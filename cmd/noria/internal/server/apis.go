@@ -8,6 +8,7 @@ import (
 	"google.golang.org/grpc"
 
 	"github.com/noriahq/noria/cmd/noria/internal/listener"
+	"github.com/noriahq/noria/internal/port/shed"
 	"github.com/noriahq/noria/transport/api"
 	"github.com/noriahq/noria/transport/auth"
 	"github.com/noriahq/noria/transport/gubernator"
@@ -16,7 +17,6 @@ import (
 	"github.com/noriahq/noria/transport/noriapb"
 	"github.com/noriahq/noria/transport/redis"
 	"github.com/noriahq/noria/transport/rls"
-	"github.com/noriahq/noria/transport/shed"
 )
 
 // maxQueueDelay is how long the API may hold a queued request.

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/noriahq/noria/bucket/testtier"
+	"github.com/noriahq/noria/internal/testkit/testtier"
 )
 
 // An unwritable directory causes a warning. An explicit --max-body-files always applies.

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/cluster"
-	"github.com/noriahq/noria/transport/certs"
+	"github.com/noriahq/noria/internal/port/certs"
 	"github.com/noriahq/noria/transport/metrics"
 )
 

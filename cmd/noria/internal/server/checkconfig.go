@@ -11,17 +11,17 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"github.com/noriahq/noria/bucket/money"
-	"github.com/noriahq/noria/bucket/policy"
-	"github.com/noriahq/noria/bucket/policy/strict"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/cmd/noria/internal/settings"
+	"github.com/noriahq/noria/internal/admit/identity"
+	"github.com/noriahq/noria/internal/gateway"
+	"github.com/noriahq/noria/internal/money"
+	"github.com/noriahq/noria/internal/policy"
+	"github.com/noriahq/noria/internal/policy/strict"
+	"github.com/noriahq/noria/internal/port/certs"
+	"github.com/noriahq/noria/internal/watch"
 	"github.com/noriahq/noria/transport/auth"
-	"github.com/noriahq/noria/transport/certs"
-	"github.com/noriahq/noria/transport/gateway"
-	"github.com/noriahq/noria/transport/gateway/identity"
-	"github.com/noriahq/noria/transport/watch"
 )
 
 // CheckConfig validates c as serve would. skipFiles skips referenced files and variables; the error

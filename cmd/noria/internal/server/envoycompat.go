@@ -7,10 +7,10 @@ import (
 
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/cmd/noria/internal/listener"
+	"github.com/noriahq/noria/internal/policy/descriptors"
+	"github.com/noriahq/noria/internal/policy/xds"
+	"github.com/noriahq/noria/internal/port/socket"
 	"github.com/noriahq/noria/transport/metrics"
-	"github.com/noriahq/noria/transport/rls/descriptors"
-	"github.com/noriahq/noria/transport/rls/xds"
-	"github.com/noriahq/noria/transport/socket"
 )
 
 // followControlPlane subscribes to xDS rules, if configured.

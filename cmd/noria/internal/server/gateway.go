@@ -4,13 +4,13 @@ import (
 	"net/http"
 	"os"
 
-	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/cmd/noria/internal/listener"
 	"github.com/noriahq/noria/cmd/noria/internal/settings"
-	"github.com/noriahq/noria/transport/certs"
-	"github.com/noriahq/noria/transport/gateway"
-	"github.com/noriahq/noria/transport/shed"
+	"github.com/noriahq/noria/internal/gateway"
+	"github.com/noriahq/noria/internal/policy"
+	"github.com/noriahq/noria/internal/port/certs"
+	"github.com/noriahq/noria/internal/port/shed"
 )
 
 func hashOf(p *policy.Policy) uint64 {

@@ -8,8 +8,8 @@ import (
 
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cmd/noria/internal/settings"
+	"github.com/noriahq/noria/internal/admin/keys"
 	"github.com/noriahq/noria/ring"
-	"github.com/noriahq/noria/transport/keys"
 	"github.com/noriahq/noria/transport/peer"
 	"github.com/noriahq/noria/transport/peerpb"
 )

@@ -12,9 +12,9 @@ import (
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/cmd/noria/internal/listener"
 	"github.com/noriahq/noria/cmd/noria/internal/settings"
+	"github.com/noriahq/noria/internal/port/bearer"
+	"github.com/noriahq/noria/internal/port/certs"
 	"github.com/noriahq/noria/ring"
-	"github.com/noriahq/noria/transport/bearer"
-	"github.com/noriahq/noria/transport/certs"
 	"github.com/noriahq/noria/transport/peer"
 	"github.com/noriahq/noria/transport/secret"
 )

@@ -9,9 +9,9 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/noriahq/noria/bucket/policy/textfile"
 	"github.com/noriahq/noria/cluster/gossip"
-	"github.com/noriahq/noria/transport/watch"
+	"github.com/noriahq/noria/internal/textfile"
+	"github.com/noriahq/noria/internal/watch"
 )
 
 // A keyFile syncs the gossip keyring with its file, in both directions.

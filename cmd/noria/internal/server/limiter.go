@@ -6,8 +6,8 @@ import (
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cmd/noria/internal/spendguard"
-	"github.com/noriahq/noria/transport/bearer"
-	"github.com/noriahq/noria/transport/console"
+	"github.com/noriahq/noria/internal/admin/console"
+	"github.com/noriahq/noria/internal/port/bearer"
 	"github.com/noriahq/noria/transport/metrics"
 )
 

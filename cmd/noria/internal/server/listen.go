@@ -6,9 +6,9 @@ import (
 	"net/netip"
 	"syscall"
 
-	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
-	"github.com/noriahq/noria/transport/socket"
+	"github.com/noriahq/noria/internal/policy"
+	"github.com/noriahq/noria/internal/port/socket"
 )
 
 // listen opens addr, the value of the flag --name.

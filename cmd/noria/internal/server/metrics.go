@@ -1,9 +1,9 @@
 package server
 
 import (
-	"github.com/noriahq/noria/bucket/policy"
+	"github.com/noriahq/noria/internal/policy"
+	"github.com/noriahq/noria/internal/policy/descriptors"
 	"github.com/noriahq/noria/transport/metrics"
-	"github.com/noriahq/noria/transport/rls/descriptors"
 )
 
 func (s *Server) metricsSnapshot() *metrics.Moment {

@@ -6,7 +6,7 @@ import (
 
 	ratelimitpb "github.com/envoyproxy/go-control-plane/envoy/service/ratelimit/v3"
 
-	"github.com/noriahq/noria/transport"
+	"github.com/noriahq/noria/internal/failure"
 )
 
 // noRules returns UNIMPLEMENTED to Envoy if the node has no rules. It counts and logs the call,
@@ -16,10 +16,10 @@ type noRules struct {
 	count func(error)
 }
 
-var errNoRules = fmt.Errorf("%w: this node has no Envoy rate limit rules; start it with --rls-config", transport.ErrUnsupported)
+var errNoRules = fmt.Errorf("%w: this node has no Envoy rate limit rules; start it with --rls-config", failure.ErrUnsupported)
 
 // ShouldRateLimit implements ratelimitpb.RateLimitServiceServer.
 func (n noRules) ShouldRateLimit(context.Context, *ratelimitpb.RateLimitRequest) (*ratelimitpb.RateLimitResponse, error) {
 	n.count(errNoRules)
-	return nil, transport.GRPC(errNoRules)
+	return nil, failure.GRPC(errNoRules)
 }

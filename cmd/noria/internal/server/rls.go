@@ -8,11 +8,11 @@ import (
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
 	"github.com/noriahq/noria/cmd/noria/internal/listener"
 	"github.com/noriahq/noria/cmd/noria/internal/settings"
+	"github.com/noriahq/noria/internal/policy/descriptors"
+	"github.com/noriahq/noria/internal/policy/xds"
+	"github.com/noriahq/noria/internal/port/shed"
+	"github.com/noriahq/noria/internal/watch"
 	"github.com/noriahq/noria/transport/rls"
-	"github.com/noriahq/noria/transport/rls/descriptors"
-	"github.com/noriahq/noria/transport/rls/xds"
-	"github.com/noriahq/noria/transport/shed"
-	"github.com/noriahq/noria/transport/watch"
 )
 
 // rules runs Envoy's rate limit service with rules from a directory or an xDS control plane.

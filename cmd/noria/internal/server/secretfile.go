@@ -4,8 +4,8 @@ import (
 	"log/slog"
 
 	"github.com/noriahq/noria/cmd/noria/internal/settings"
+	"github.com/noriahq/noria/internal/watch"
 	"github.com/noriahq/noria/transport/secret"
-	"github.com/noriahq/noria/transport/watch"
 )
 
 // maxSecretFile is the maximum size of --secret-file, in bytes.

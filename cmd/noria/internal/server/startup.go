@@ -5,8 +5,8 @@ import (
 	"net/http"
 	"time"
 
-	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/cmd/noria/internal/listener"
+	"github.com/noriahq/noria/internal/policy"
 )
 
 const (

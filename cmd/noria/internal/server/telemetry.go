@@ -7,8 +7,8 @@ import (
 	dto "github.com/prometheus/client_model/go"
 
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
+	"github.com/noriahq/noria/cmd/noria/internal/traces"
 	"github.com/noriahq/noria/transport/metrics"
-	"github.com/noriahq/noria/transport/traces"
 )
 
 // openTelemetry must run before any use of the counters or tracer.

@@ -9,10 +9,10 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/noriahq/noria/bucket/policy/strict"
-	"github.com/noriahq/noria/bucket/policy/textfile"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
-	"github.com/noriahq/noria/transport/watch"
+	"github.com/noriahq/noria/internal/policy/strict"
+	"github.com/noriahq/noria/internal/textfile"
+	"github.com/noriahq/noria/internal/watch"
 )
 
 // A ConfigText is the raw content of the --config file or directory.

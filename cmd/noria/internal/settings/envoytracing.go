@@ -8,7 +8,7 @@ import (
 	"go.opentelemetry.io/otel/attribute"
 	sdk "go.opentelemetry.io/otel/sdk/trace"
 
-	"github.com/noriahq/noria/transport/traces"
+	"github.com/noriahq/noria/cmd/noria/internal/traces"
 )
 
 // tracing translates TRACING_*. OTEL_* variables take precedence.

@@ -13,9 +13,9 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
+	"github.com/noriahq/noria/cmd/noria/internal/traces"
+	"github.com/noriahq/noria/internal/policy/xds"
 	"github.com/noriahq/noria/transport/rls"
-	"github.com/noriahq/noria/transport/rls/xds"
-	"github.com/noriahq/noria/transport/traces"
 )
 
 // EnvoyVariables reads the variables of Envoy's ratelimit service. Unset variables have that service's defaults.

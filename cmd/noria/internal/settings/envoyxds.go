@@ -8,8 +8,8 @@ import (
 	"google.golang.org/grpc/credentials"
 
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
-	"github.com/noriahq/noria/transport/certs"
-	"github.com/noriahq/noria/transport/rls/xds"
+	"github.com/noriahq/noria/internal/policy/xds"
+	"github.com/noriahq/noria/internal/port/certs"
 )
 
 func (v *EnvoyVariables) xdsConfig() *xds.Config {

@@ -15,8 +15,8 @@ import (
 	"golang.org/x/net/http/httpproxy"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
+	"github.com/noriahq/noria/internal/policy"
 )
 
 // Gateway configures a proxy with one upstream and one per-client limit. Anything more needs a policy.

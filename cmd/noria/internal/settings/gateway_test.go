@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/noriahq/noria/bucket/policy"
+	"github.com/noriahq/noria/internal/policy"
 )
 
 func TestUpstreamProxy(t *testing.T) {

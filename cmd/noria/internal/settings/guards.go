@@ -6,7 +6,7 @@ import (
 	"strings"
 
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
-	"github.com/noriahq/noria/transport/certs"
+	"github.com/noriahq/noria/internal/port/certs"
 	"github.com/noriahq/noria/transport/secret"
 )
 

@@ -5,8 +5,8 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/noriahq/noria/cluster/discover"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
+	"github.com/noriahq/noria/internal/discover"
 )
 
 // Seed parses a --join address or discovery URL.

@@ -7,8 +7,8 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
+	"github.com/noriahq/noria/internal/policy"
 )
 
 // PolicyOf returns s's effective policy, or nil. It is an error if a flag and the policy would

@@ -10,11 +10,11 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/noriahq/noria/bucket/policy/strict"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
+	"github.com/noriahq/noria/internal/policy/descriptors"
+	"github.com/noriahq/noria/internal/policy/strict"
+	"github.com/noriahq/noria/internal/watch"
 	"github.com/noriahq/noria/transport/rls"
-	"github.com/noriahq/noria/transport/rls/descriptors"
-	"github.com/noriahq/noria/transport/watch"
 )
 
 // RLS configures Envoy's rate limit service and its rule directory.

@@ -11,9 +11,9 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
-	"github.com/noriahq/noria/transport/bearer"
+	"github.com/noriahq/noria/internal/policy"
+	"github.com/noriahq/noria/internal/port/bearer"
 )
 
 // A ReadAccess is the set of users that can read a file.

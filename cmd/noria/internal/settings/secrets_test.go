@@ -4,7 +4,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/noriahq/noria/bucket/policy"
+	"github.com/noriahq/noria/internal/policy"
 )
 
 func TestSecretFilesOfPolicy(t *testing.T) {

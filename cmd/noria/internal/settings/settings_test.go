@@ -11,8 +11,8 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/noriahq/noria/bucket/testtier"
 	"github.com/noriahq/noria/cmd/noria/internal/cli"
+	"github.com/noriahq/noria/internal/testkit/testtier"
 )
 
 // parseSettings returns serve's settings for a file's text, env and args.

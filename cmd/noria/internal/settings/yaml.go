@@ -7,8 +7,8 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/noriahq/noria/bucket/nearest"
-	"github.com/noriahq/noria/bucket/policy"
-	"github.com/noriahq/noria/bucket/policy/strict"
+	"github.com/noriahq/noria/internal/policy"
+	"github.com/noriahq/noria/internal/policy/strict"
 )
 
 // A Setting is a field of a configuration file and its value.

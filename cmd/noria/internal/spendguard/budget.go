@@ -8,8 +8,8 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/keyparts"
-	"github.com/noriahq/noria/bucket/policy"
-	"github.com/noriahq/noria/transport/admit"
+	"github.com/noriahq/noria/internal/admit"
+	"github.com/noriahq/noria/internal/policy"
 )
 
 // restricts reports whether a non-admin is accessing a budget, and returns the sender's name.

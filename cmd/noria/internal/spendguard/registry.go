@@ -8,11 +8,11 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/keyparts"
-	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/bucket/store"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/ledger"
-	"github.com/noriahq/noria/transport/admit"
+	"github.com/noriahq/noria/internal/admit"
+	"github.com/noriahq/noria/internal/policy"
 )
 
 // The ledger keys of a Registry.

@@ -11,11 +11,11 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
-	"github.com/noriahq/noria/transport"
-	"github.com/noriahq/noria/transport/admit"
+	"github.com/noriahq/noria/internal/admit"
+	"github.com/noriahq/noria/internal/failure"
+	"github.com/noriahq/noria/internal/policy"
 )
 
 // budgetPolicy returns a policy with the budget "user".
@@ -60,7 +60,7 @@ func TestBudgetsAreKnownWithoutPolicy(t *testing.T) {
 		c.Node("a").SetPolicy(1)
 		time.Sleep(time.Second)
 		expect("with the policy", with, "5$offer", nil)
-		expect("beside an earlier release", without, "4$user3:ann", transport.ErrForbidden)
+		expect("beside an earlier release", without, "4$user3:ann", failure.ErrForbidden)
 
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
@@ -69,7 +69,7 @@ func TestBudgetsAreKnownWithoutPolicy(t *testing.T) {
 		}
 		expect("beside the policy", without, "5$offer", nil)
 		c.Leave("a")
-		expect("after the policy has left", without, "4$user3:ann", transport.ErrForbidden)
+		expect("after the policy has left", without, "4$user3:ann", failure.ErrForbidden)
 	})
 }
 

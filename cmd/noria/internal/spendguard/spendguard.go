@@ -13,13 +13,13 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/keyparts"
-	"github.com/noriahq/noria/bucket/policy"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/lease"
 	"github.com/noriahq/noria/cluster/ledger"
 	"github.com/noriahq/noria/cluster/schedule"
+	"github.com/noriahq/noria/internal/failure"
+	"github.com/noriahq/noria/internal/policy"
 	"github.com/noriahq/noria/ring"
-	"github.com/noriahq/noria/transport"
 	"github.com/noriahq/noria/transport/metrics"
 )
 
@@ -31,7 +31,7 @@ type Node interface {
 	Amend(ctx context.Context, plan func(time.Time, ledger.View) (ledger.Amendment, error)) (ledger.Receipt, error)
 }
 
-// A Guard is a limiter in front of a Node. Its rejections wrap transport.ErrForbidden. It is safe for concurrent use.
+// A Guard is a limiter in front of a Node. Its rejections wrap failure.ErrForbidden. It is safe for concurrent use.
 type Guard struct {
 	Node    Node // not embedded, so that no operation passes unchecked
 	Budgets *Registry
@@ -73,11 +73,11 @@ func (g *Guard) CheckLeft(ctx context.Context, r bucket.Request) (bucket.Decisio
 }
 
 // Charge implements metrics.Limiter. It always fails, because no client API overdraws a bucket.
-func (*Guard) Charge(context.Context, bucket.Request) error { return transport.ErrForbidden }
+func (*Guard) Charge(context.Context, bucket.Request) error { return failure.ErrForbidden }
 
 // Look implements metrics.Limiter. It always fails, because a lookup lists the keys of other clients.
 func (*Guard) Look(context.Context, func(ring.Member) *cluster.Lookup) ([]cluster.Findings, error) {
-	return nil, transport.ErrForbidden
+	return nil, failure.ErrForbidden
 }
 
 // Scheduler implements metrics.Limiter. It returns nil, because a scheduler charges its node directly.
@@ -209,5 +209,5 @@ func (g *Guard) authorize(ctx context.Context, key, action, after string) error 
 
 // forbidden returns a rejection. It omits the key, because ports log their errors.
 func forbidden(reason string) error {
-	return fmt.Errorf("%w: the key belongs to a usd limit, so %s", transport.ErrForbidden, reason)
+	return fmt.Errorf("%w: the key belongs to a usd limit, so %s", failure.ErrForbidden, reason)
 }

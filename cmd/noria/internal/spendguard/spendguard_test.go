@@ -11,8 +11,8 @@ import (
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/lease"
-	"github.com/noriahq/noria/transport"
-	"github.com/noriahq/noria/transport/admit"
+	"github.com/noriahq/noria/internal/admit"
+	"github.com/noriahq/noria/internal/failure"
 )
 
 func errorOf(_ any, err error) error { return err }
@@ -50,21 +50,21 @@ func TestOnlyOwnSettlementLowersSpend(t *testing.T) {
 			r := bucket.Request{Key: key, Limit: bucket.MustParseLimit(limit)}
 			each := []*cluster.SingleCheck{{Request: r}, {Request: bucket.Request{Key: "2$a plain key", Limit: r.Limit}}}
 			g.CheckEach(ctx, each)
-			expect(each[0].Err, transport.ErrForbidden)
+			expect(each[0].Err, failure.ErrForbidden)
 			expect(each[1].Err, nil)
-			expect(errorOf(g.CheckLeft(ctx, r)), transport.ErrForbidden)
-			expect(errorOf(g.Drain(ctx, r)), transport.ErrForbidden)
-			expect(errorOf(g.CheckAll(ctx, []bucket.Request{r})), transport.ErrForbidden)
+			expect(errorOf(g.CheckLeft(ctx, r)), failure.ErrForbidden)
+			expect(errorOf(g.Drain(ctx, r)), failure.ErrForbidden)
+			expect(errorOf(g.CheckAll(ctx, []bucket.Request{r})), failure.ErrForbidden)
 		}
 		expect(errorOf(g.Check(ctx, bucket.Request{Key: key, Limit: bucket.MustParseLimit("quota 1 per month"), Cost: 1})), nil)
-		expect(errorOf(g.GiveBack(ctx, own)), transport.ErrForbidden)
-		expect(g.Charge(ctx, own), transport.ErrForbidden)
-		expect(errorOf(g.Look(ctx, nil)), transport.ErrForbidden)
+		expect(errorOf(g.GiveBack(ctx, own)), failure.ErrForbidden)
+		expect(g.Charge(ctx, own), failure.ErrForbidden)
+		expect(errorOf(g.Look(ctx, nil)), failure.ErrForbidden)
 		expect(errorOf(g.Lend(ctx, "b", lease.Renewal{Request: own})), cluster.ErrNotLent)
-		expect(g.Reset(ctx, key), transport.ErrForbidden)
-		expect(g.Block(ctx, budget, time.Hour), transport.ErrForbidden)
+		expect(g.Reset(ctx, key), failure.ErrForbidden)
+		expect(g.Block(ctx, budget, time.Hour), failure.ErrForbidden)
 		expect(g.Block(ctx, bucket.Request{Key: "plain", Limit: own.Limit}, time.Hour), nil)
-		expect(errorOf(g.Settle(ctx, bucket.Settlement{Key: key, ID: "call", Outcome: bucket.Cleared})), transport.ErrForbidden)
+		expect(errorOf(g.Settle(ctx, bucket.Settlement{Key: key, ID: "call", Outcome: bucket.Cleared})), failure.ErrForbidden)
 		sender = "search"
 		expect(errorOf(g.Settle(ctx, bucket.Settlement{Key: key, ID: "call"},
 			bucket.Settlement{Key: key, ID: scopedID("shop", "call")})), nil)
@@ -73,7 +73,7 @@ func TestOnlyOwnSettlementLowersSpend(t *testing.T) {
 		expect(errorOf(g.Settle(ctx, bucket.Settlement{Key: key, ID: "call", Cost: 7})), nil)
 		expectUsed(107)
 		g.AllowsResets = true
-		expect(g.Block(ctx, bucket.Request{Key: key, Limit: bucket.MustParseLimit("1000/s")}, time.Second), transport.ErrForbidden)
+		expect(g.Block(ctx, bucket.Request{Key: key, Limit: bucket.MustParseLimit("1000/s")}, time.Second), failure.ErrForbidden)
 		expect(g.Block(ctx, bucket.Request{Key: key, Limit: bucket.MustParseLimit("quota 1 per month")}, time.Second), nil)
 		if d, err := n.Check(ctx, budget); !d.Banned {
 			t.Errorf("after Block: %+v, %v", d, err)

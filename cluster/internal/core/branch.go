@@ -1,0 +1,210 @@
+package core
+
+import (
+	"slices"
+
+	"github.com/cespare/xxhash/v2"
+
+	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster/internal/core/internal/copies"
+	"github.com/noriahq/noria/cluster/internal/core/internal/quorum"
+	"github.com/noriahq/noria/cluster/internal/timing"
+	"github.com/noriahq/noria/ring"
+)
+
+// A branch is a stretch of a partition's history whose spend is counted separately, because another
+// node may be spending from the same buckets.
+//
+// A node branches a partition's history unless it has all spend so far and no other node
+// can continue from it. A branch starts an era, unless a quorum has all that was replicated to it: see
+// startOrphan. Other copies then merge atomically, so that their spend is summed: see store.Store.Branch.
+
+// A minority records that this node may be serving without a true quorum. The others may then spend
+// independently, across a network partition or after a restart.
+type minority struct {
+	isActive bool
+	dropped  map[ring.Member]bool // missing holders recently excluded from the quorum
+	since    bucket.Instant       // the last exclusion, or when this node last lacked partitions
+	term     Term                 // at which held partitions continue on a new branch, or 0
+
+	// separated has those dropped by the last minorities. They may still be serving, and split again.
+	separated      []ring.Member
+	separatedUntil bucket.Instant
+
+	holders   []ring.Member // cache of uniqueEra
+	holdersAt bucket.Instant
+}
+
+// minorityFences times Config.Fence is how long a minority lasts once this node has all its
+// partitions. A holder that dies later has journaled the earlier deaths, and waits for this node on
+// restart.
+const minorityFences = 4
+
+// onExcluded handles a voter's exclusion without consensus. Without a quorum of the recent voters,
+// this node branches the partitions that it starts. The excluded ones may start this node's partitions
+// without a branch, so it branches those too. Even half of the voters can, as a quorum of a smaller
+// set, but a single voter cannot. A needless branch would use up one of a quota's few shares.
+func (n *Core) onExcluded(now bucket.Instant, id ring.Member) {
+	m := &n.minority
+	for was := range m.dropped {
+		// A member that has returned, even if only to be excluded again, shows that this is another split.
+		if was == id || n.members[was] != nil && n.voters.Votes(was) {
+			delete(m.dropped, was)
+			m.term = 0
+		}
+	}
+	m.since = now
+	if len(m.dropped) < quorum.MaxMissing {
+		m.dropped[id] = true
+	}
+	// Seen counts the voters that are present, and Size all voters.
+	others := n.Size() + len(m.dropped) - n.voters.Seen()
+	m.isActive = m.isActive || n.restart.isActive || n.voters.Seen() <= others
+	othersMayBeQuorum := others > n.voters.Seen() || others == n.voters.Seen() && others > 1
+	if m.term == 0 && othersMayBeQuorum {
+		for p := range n.parts {
+			m.term = max(m.term, n.parts[p].term)
+		}
+		m.term = n.newEra(now, m.term)
+		n.branchHeld(now)
+	}
+}
+
+// branchHeld branches one step's worth of the held partitions that a minority has yet to.
+func (n *Core) branchHeld(now bucket.Instant) {
+	b := &n.backlog
+	if !b.hasBranches && n.minority.term == 0 {
+		return
+	}
+	b.touched = 0
+	for p := 0; p < len(n.parts) && b.touched < maxStepCopies; p++ {
+		switch q := &n.parts[p]; {
+		case q.state != holding:
+		case q.branchBase().get().Term > 0:
+			b.touched += partitionOverhead
+			n.beginBranch(now, p, q.ownTerm)
+			n.copyIn(now, p, inStore).AddAncestor(now, q.branchBase().get())
+			q.branchBase().clear()
+			n.recordCopy(now, p)
+			n.queueReplica(p)
+		case q.term < n.minority.term && q.closure != afterFailover:
+			b.touched += partitionOverhead
+			n.beginBranch(now, p, n.minority.term)
+			n.continueInEra(now, p, n.minority.term)
+		}
+	}
+	b.hasBranches = b.touched >= maxStepCopies
+}
+
+// continueInEra moves the held partition p to the first term of an era. It includes its own replicas.
+func (n *Core) continueInEra(now bucket.Instant, p int, term Term) {
+	q := &n.parts[p]
+	n.copyIn(now, p, inStore).AddAncestor(now, versionAt(q.ownTerm, q.replication.get().changeSeq))
+	n.becomeHolder(now, p, term)
+}
+
+// isMinority reports whether partitions started at now must branch. That includes a restart that
+// has waited long for a holder, since another member may time it out first.
+func (n *Core) isMinority(now bucket.Instant) bool {
+	// Found is how long a restart normally waits for missing holders.
+	if n.restart.isActive && n.voters.Seen() < n.Size() && now.Sub(n.viewAt) > 2*n.Found {
+		n.minority.isActive, n.minority.since = true, now
+	}
+	return n.minority.isActive
+}
+
+func (n *Core) expireMinority(now bucket.Instant) {
+	switch m := &n.minority; {
+	case len(m.dropped) == 0 && !m.isActive:
+	case !n.IsDeciding(now) || n.Lacks(): // not serving, or still missing partitions
+		m.since = now
+	case now.Sub(m.since) > minorityFences*n.Fence:
+		if m.isActive {
+			m.separate(now)
+		}
+		m.isActive, m.term = false, 0
+		clear(m.dropped)
+	}
+}
+
+// separate adds the dropped holders to the separated ones.
+func (m *minority) separate(now bucket.Instant) {
+	all := slices.Concat(sortedKeys(m.dropped), m.separatedAt(now))
+	m.separated, m.separatedUntil = all[:min(len(all), quorum.MaxMissing)], now+bucket.Instant(timing.ForgetAfter)
+}
+
+func (m *minority) separatedAt(now bucket.Instant) []ring.Member {
+	if now >= m.separatedUntil {
+		return nil
+	}
+	return m.separated
+}
+
+// lacksEra reports whether p has a known era later than both term and its saved buckets. Continuing
+// in that era would make its real buckets look outdated.
+func (n *Core) lacksEra(p int, term Term) bool {
+	q := &n.parts[p]
+	return q.term.era() > max(term, q.saved().get().Term()).era()
+}
+
+// eraChoices is among how many of its own eras a node picks, in case the others know different holders.
+const eraChoices = 64
+
+// uniqueEra returns an era at or after era that no other holder, even a missing one, would choose.
+// Both sides of a network partition time out simultaneously, and a shared era would make one side
+// look outdated.
+func (n *Core) uniqueEra(now bucket.Instant, era Term) Term {
+	m := &n.minority
+	if m.holders == nil || m.holdersAt != now { // one step starts thousands of partitions
+		m.holders = slices.Concat(sortedKeys(n.members), idsOf(n.voters.Runs()), sortedKeys(m.dropped), m.separatedAt(now), []ring.Member{n.Self})
+		slices.Sort(m.holders)
+		m.holders, m.holdersAt = slices.Compact(m.holders), now
+	}
+	count, rank := Term(len(m.holders)), Term(slices.Index(m.holders, n.Self))
+	return era + (rank+count-era%count)%count + count*Term(xxhash.Sum64String(string(n.Self))%eraChoices)
+}
+
+// beginBranch branches p at a new term. The branch ID hashes the node name, because
+// two bootstrapping nodes may share an era.
+func (n *Core) beginBranch(now bucket.Instant, p int, term Term) {
+	n.backlog.touched += n.Store.Len(p)
+	id := uint64(term) + xxhash.Sum64String(string(n.Self))%(1<<copies.EraBits)
+	// A merged copy may have come from an era that is ahead of this node's. The store ignores a lower ID.
+	if present := n.Store.BranchOf(p); present > id {
+		id = present + 1 + id%(1<<copies.EraBits-1) // depends on both the node and the era
+	}
+	_ = n.Store.Branch(now, p, id) // on failure, merges take the maximum
+}
+
+// stashOlderEra moves local buckets of p from eras before term's to the saved store, as well as a
+// replica that may be the last copy. Other such replicas are dropped. The new holder may lack this
+// spend, which can be summed only if kept separate.
+func (n *Core) stashOlderEra(now bucket.Instant, p int, term Term) {
+	q := &n.parts[p]
+	if term >= q.term {
+		q.floor.update(func(f *versionFloor) { f.dropForeignWatermark(term) })
+	}
+	if q.state == holding && q.ownTerm.era() < term.era() { // split brain; the new holder may never claim p again
+		n.stopHolding(p, stale)
+		q.frozen().edit().onDeposed(n.IsDeciding(now))
+		n.stats.countMove(GivenUp, "")
+	}
+	if q.state == stale && q.frozen().get().Term().era() < term.era() {
+		c := n.exportLocal(now, p, inStore)
+		n.dropBuckets(p)
+		n.mergeCopy(now, p, inSaved, c)
+	}
+	n.stashOlderReplica(now, p, term)
+}
+
+// stashOlderReplica is stashOlderEra for the replica. After a stall, this node may not know yet that
+// the replica's holder is gone.
+func (n *Core) stashOlderReplica(now bucket.Instant, p int, term Term) {
+	switch r := n.parts[p].replica.get(); {
+	case !r.Exists() || r.Term().era() >= term.era():
+	case r.maybeLastCopy || r.from != nil && now.Sub(r.from.ackedAt) > n.Fence:
+		n.stashReplica(now, p)
+	default:
+		n.replicas.drop(p)
+	}
+}

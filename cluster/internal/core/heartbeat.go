@@ -1,0 +1,132 @@
+package core
+
+import (
+	"time"
+
+	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster/internal/core/internal/quorum"
+	"github.com/noriahq/noria/cluster/internal/timing"
+	"github.com/noriahq/noria/ring"
+)
+
+// A node stops serving Config.Fence after a quorum last responded, so heartbeats keep it serving.
+
+func (n *Core) sendHeartbeats(now bucket.Instant, interval time.Duration) {
+	for _, m := range n.order {
+		if now >= n.heartbeatDue(m, interval) && m.inflight-m.bulk < maxInflight && !n.canSkipHeartbeat(now, m) {
+			n.sendHeartbeat(now, m)
+		}
+	}
+}
+
+// sendHeartbeat reports missing voters to m, and other missing members once per Config.Call.
+func (n *Core) sendHeartbeat(now bucket.Instant, m *member) {
+	msg := n.reporter.newHeartbeat(now, m)
+	m.heartbeatAt = now
+	if now-m.gatewaysAt >= bucket.Instant(n.Call) {
+		m.gatewaysAt, msg.Gates = now, n.reporter.missingNonVoters(now)
+	}
+	n.queueMessage(now, m, msg)
+}
+
+// heartbeatDue returns when m's next heartbeat is due; an interval of 0 means immediately. The
+// steady rate is the maximum if m shares the view but is unresponsive, or if m knows this node and
+// this node is CPU-starved or its round trips are slow.
+func (n *Core) heartbeatDue(m *member, interval time.Duration) bucket.Instant {
+	if interval > 0 && (m.ackedAt < m.heartbeatAt && m.epoch == n.epoch || (n.WasLate() || SlowRoundTrip(n) > 0) && m.epoch != 0) {
+		interval = max(interval, n.steadyHeartbeat())
+	}
+	return m.heartbeatAt + bucket.Instant(interval)
+}
+
+// nextHeartbeat returns when the next heartbeat is due, capped at latest.
+func (n *Core) nextHeartbeat(now, latest bucket.Instant) bucket.Instant {
+	interval := n.heartbeatInterval(now)
+	for _, m := range n.order {
+		due := n.heartbeatDue(m, interval)
+		if n.canSkipHeartbeat(now, m) {
+			due = max(due, min(m.ackedAt+bucket.Instant(n.Fence/timing.HeartbeatsPerFence), m.heartbeatAt+bucket.Instant(n.Call)))
+		}
+		latest = min(latest, due)
+	}
+	return latest
+}
+
+// canSkipHeartbeat reports whether another recent response from m has extended the fencing
+// deadline. Only heartbeats report missing members, so one is still sent per Config.Call, and none
+// is skipped during churn.
+func (n *Core) canSkipHeartbeat(now bucket.Instant, m *member) bool {
+	return m.ackedAt > m.heartbeatAt && now.Sub(m.ackedAt) < n.Fence/timing.HeartbeatsPerFence &&
+		now.Sub(m.heartbeatAt) < n.Call && m.epoch == n.epoch &&
+		!n.hasChurn(now) && n.agreement.IsSteady(m.id)
+}
+
+// hasChurn reports whether a member is missing or membership changed recently.
+func (n *Core) hasChurn(now bucket.Instant) bool {
+	recent := now - bucket.Instant(2*n.Fence)
+	return n.viewAt > recent || n.roster.HasChurn(recent)
+}
+
+// maxAlignedPeers is the most peers with which heartbeats are aligned. More would cause response bursts.
+const maxAlignedPeers = 16
+
+// SlowRoundTrip returns an upper bound of the time in which a quorum responds to n, or 0 if that
+// is too short to extend the fence. It requires exclusive access to n.
+func SlowRoundTrip(n *Core) time.Duration { return n.roster.Fences().SlowRoundTrip() }
+
+// heartbeatInterval does not depend on the request rate. A draining gateway sends more often, so
+// that holders can distinguish its exit from a network partition.
+func (n *Core) heartbeatInterval(now bucket.Instant) time.Duration {
+	if n.Gateway && !n.leaving && (n.Size() == 0 || n.voters.IsInView()) { // otherwise its voter set may be outdated
+		return max(n.Call, SlowRoundTrip(n))
+	}
+	if n.Gateway {
+		return max(n.steadyHeartbeat(), SlowRoundTrip(n))
+	}
+	// quiet means idle with converged views, and admitted that this node votes.
+	if n.fence.quiet || n.IsAdmitted() && n.viewsAgree() && !n.hasChurn(now) {
+		return n.steadyHeartbeat()
+	}
+	return n.Beat
+}
+
+// steadyHeartbeat returns the interval under stable membership. It tolerates three consecutive
+// losses. It grows with an extended fence, so that heartbeats add less load to slow nodes.
+func (n *Core) steadyHeartbeat() time.Duration {
+	slow := min(SlowRoundTrip(n), n.roster.Fences().Own()/timing.HeartbeatsPerFence, n.Call)
+	return max(n.Fence/timing.HeartbeatsPerFence, n.Beat, slow)
+}
+
+// maxInflight limits outstanding messages to a silent member before heartbeats stop. Bulk messages
+// may wait for its disk, and have their own limit.
+const maxInflight = 16
+
+// Hears reports whether id's next heartbeat is less than a fence overdue. Any message or
+// response counts. Gateways do not hear each other. A holder that has announced its exit is not
+// heard, so that it leaves the view with gossip even if it still responds.
+func (n *Core) Hears(now bucket.Instant, id ring.Member) bool {
+	var at bucket.Instant
+	interval := n.Call
+	switch m := n.members[id]; {
+	case m != nil && n.agreement.IsStopping(id):
+		return false
+	case m != nil && m.hasContact && n.Gateway:
+		at = m.heardAt
+	case m != nil && m.hasContact:
+		at, interval = m.heardAt, n.steadyHeartbeat()
+	default:
+		_, at, _ = n.roster.Gateway(id)
+	}
+	return now.Sub(at) < interval+n.roster.Fences().TimeoutOf(id)
+}
+
+// expireContacts keeps the members that are already silent from counting as heard again, should a new
+// view extend the timeouts. That would restart the wait for a lost host.
+func (n *Core) expireContacts(now bucket.Instant) {
+	n.noticeBlindSpot(now) // it needs to know who was heard before a stall
+	for _, m := range n.order {
+		if !n.Hears(now, m.id) {
+			m.heardAt = quorum.Never
+		}
+	}
+}
