@@ -57,65 +57,7 @@ linters:
   settings:
     depguard:
       rules:
-        # Imports follow the layers: cmd -> transport -> cluster -> {bucket, ring}; policy -> bucket. The test in e2e/internal/arrows
-        # enforces the same rules, and also checks which packages read the environment.
-        bucket:
-          list-mode: lax
-          files: ["**/bucket/*.go", "!**/bucket/policy/**", "!$test"]
-          allow:
-            - github.com/noriahq/noria/bucket/internal/steps
-            - github.com/noriahq/noria/bucket/keyparts
-            - github.com/noriahq/noria/bucket
-            - github.com/noriahq/noria/bucket/nearest
-          deny:
-            - { pkg: github.com/noriahq/noria, desc: bucket must not import other layers }
-            - { pkg: google.golang.org/grpc, desc: bucket must not import gRPC }
-            - { pkg: github.com/hashicorp/memberlist, desc: bucket must not import memberlist }
-            - { pkg: github.com/goccy/go-yaml, desc: parse YAML in internal/policy }
-            - { pkg: cel.dev/cel-go, desc: evaluate CEL conditions in internal/policy }
-        policy:
-          list-mode: lax
-          files: ["**/bucket/policy/**", "!$test"]
-          allow: [github.com/noriahq/noria/bucket]
-          deny:
-            - { pkg: github.com/noriahq/noria, desc: policy must not import layers other than bucket }
-            - { pkg: google.golang.org/grpc, desc: policy must not import gRPC }
-            - { pkg: github.com/hashicorp/memberlist, desc: policy must not import memberlist }
-        ring:
-          list-mode: lax
-          files: ["**/ring/**", "!$test"]
-          deny:
-            - { pkg: github.com/noriahq/noria, desc: ring must not import other layers }
-            - { pkg: google.golang.org/grpc, desc: ring must not import gRPC }
-            - { pkg: github.com/hashicorp/memberlist, desc: ring must not import memberlist }
-        cluster:
-          list-mode: lax
-          files: ["**/cluster/**", "!$test"]
-          deny:
-            - { pkg: github.com/noriahq/noria/transport, desc: declare an interface in cluster and implement it in transport }
-            - { pkg: github.com/noriahq/noria/cmd, desc: lower layers must not import cmd }
-            - { pkg: github.com/noriahq/noria/e2e, desc: lower layers must not import e2e }
-            - { pkg: google.golang.org/grpc, desc: gRPC code belongs in transport }
-            - { pkg: github.com/prometheus, desc: Prometheus code belongs in transport/metrics }
-            - { pkg: go.opentelemetry.io, desc: OpenTelemetry code belongs in cmd/noria/internal/traces }
-        transport:
-          list-mode: lax
-          files: ["**/transport/**", "!$test"]
-          deny:
-            - { pkg: github.com/noriahq/noria/cmd, desc: lower layers must not import cmd }
-            - { pkg: github.com/noriahq/noria/e2e, desc: lower layers must not import e2e }
-            - { pkg: github.com/hashicorp/memberlist, desc: memberlist code belongs in cluster }
-        envoy:
-          list-mode: lax
-          files: ["!**/transport/rls/*.go", "!**/transport/rls/xds/*.go", "!**/transport/rls/xds/xdstest/*.go", "!**/cmd/**", "!$test"]
-          deny:
-            - { pkg: github.com/envoyproxy, desc: Envoy API types belong in transport/rls }
-        flags:
-          list-mode: lax
-          files: ["!**/cmd/**", "!**/e2e/**", "!$test"]
-          deny:
-            - { pkg: flag, desc: only cmd reads flags }
-            - { pkg: github.com/spf13, desc: only cmd reads flags }
+        # The test in e2e/internal/arrows checks the imports of product code.
         tests:
           list-mode: lax
           files: ["$test"]
@@ -218,7 +160,7 @@ linters:
       - path: _test\.go
         linters: [revive]
         text: unused-parameter # a fake must match the signature that it replaces
-      - path: (cmd|e2e)/
+      - path: (cmd|e2e|internal/chaos)/
         linters:
           - noctx # SIGINT stops both the command and its subprocesses
         text: exec\.Command must not be called

@@ -28,7 +28,7 @@ RACE_PACKAGES := ./cluster ./cluster/lease ./cluster/gossip ./cluster/internal/.
 	./internal/admit ./transport/client ./internal/gateway/resolver ./transport/noria ./transport/peer/... ./internal/port/shed
 
 # Matches the packages that never need the race detector: they have no concurrency, or only run other programs.
-NO_RACE_PACKAGES := /(bucket|internal/policy|cluster/internal/core|cluster/internal/deployment|e2e|e2e/(contract|install|interop|manual))$$
+NO_RACE_PACKAGES := /(noria/bucket|internal/policy|cluster/internal/core|cluster/internal/deployment|e2e|e2e/(contract|install|interop|manual))$$
 
 # The tests that `make e2e-race` runs against a noria binary with the race detector.
 RACE_SCENARIOS := ^Test(ChaosFaults|CheckAll.*|Client|JoinAndLeaveUnderLoad|Reload|RollingUpgrade|SecureFleet|Steady|TokensThroughChange)$$
@@ -148,7 +148,7 @@ test-process: ## The process tier: the README's commands, the rolling upgrade, a
 
 .PHONY: test-long
 test-long: ## The long tier outside e2e: searches for planted bugs, and large simulations.
-	@$(call run-tier,long,./bucket ./ring ./cluster ./transport ./cmd,$(REAL_CLOCK))
+	@$(call run-tier,long,./bucket ./ring ./cluster ./internal ./transport ./cmd,$(REAL_CLOCK))
 
 .PHONY: e2e
 e2e: tool-grpcurl ## The long tier in e2e: the other process scenarios, chaos runs, the last release, and the manual's commands.
@@ -177,10 +177,10 @@ fresh: ## Simulations and property tests with a new SEED.
 .PHONY: modules
 modules: deploy-check tool-gofumpt ## The other modules (comparison, examples, manifests), the purego build tag, and other platforms.
 	$(TOOLS)/gofumpt -d .
-	CGO_ENABLED=0 GOOS=linux GOARCH=arm $(GO) build -trimpath -buildvcs=false ./cmd/noria ./transport/...
+	CGO_ENABLED=0 GOOS=linux GOARCH=arm $(GO) build -trimpath -buildvcs=false ./cmd/noria ./internal/... ./transport/...
 	GOOS=darwin $(GO) vet ./...
 	GOOS=windows $(GO) vet ./...
-	TEST_TIER=slow,realtime $(GOTEST) -p 1 -tags purego ./bucket ./cluster/gossip ./internal/port/socket ./transport/peer
+	TEST_TIER=slow,realtime $(GOTEST) -p 1 -tags purego ./bucket/store ./cluster/gossip ./internal/port/socket ./transport/peer
 	cd e2e/compare && GOWORK=off $(GO) vet ./... && GOWORK=off $(GOTEST) -count=1 ./...
 	cd transport/noria/examples && GOWORK=off $(GO) vet ./... && GOWORK=off $(GOTEST) -count=1 ./...
 

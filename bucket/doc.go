@@ -1,12 +1,13 @@
-// Package limit lets you write rate limits, quotas and concurrency limits as text. Start with
-// [ParseLimit], which lists all forms:
+// Package bucket lets you define a rate limit, request tokens and read the decision.
 //
-//	l, err := bucket.ParseLimit("100/s burst 200")
+// Parse a [Limit] with [ParseLimit], which lists all forms, put it in a [Request] with a key and a
+// cost, and check the [Decision] that a node or client returns:
 //
-// Put the [Limit] in a [Request] with a key and a cost, and read the result from the [Decision].
-// Applications use these types through their aliases in package bucket.
+//	r := bucket.Request{Key: "user:42", Limit: bucket.MustParseLimit("100/s burst 200"), Cost: 1}
 //
-// The rest is part of Noria's engine: the exact integer arithmetic of one [Bucket], without clocks,
-// locks or storage. kind.go lists the kinds of limits, and proofs.go shows that none is ever
-// exceeded.
+// Applications need these types only to go beyond the rules of package transport/noria.
+//
+// The rest is part of Noria's engine, and may change in any release: the exact integer arithmetic
+// of one [Bucket], without clocks, locks or storage. kind.go lists the kinds of limits, and
+// proofs.go shows that none is ever exceeded.
 package bucket

@@ -158,7 +158,7 @@ func checkout(t *testing.T, root string) string {
 	dir := t.TempDir()
 	// Link only these, so that a developer's leftover files are neither read nor overwritten.
 	for _, name := range []string{
-		"bucket", "cluster", "cmd", "docs", "e2e", "ring", "transport", "Makefile", "README.md", "go.mod", "go.sum",
+		"bucket", "cluster", "cmd", "docs", "e2e", "internal", "ring", "transport", "Makefile", "README.md", "go.mod", "go.sum",
 	} {
 		if err := os.Symlink(filepath.Join(root, name), filepath.Join(dir, name)); err != nil {
 			t.Fatal(err)

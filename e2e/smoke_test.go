@@ -31,7 +31,7 @@ func TestSmoke(t *testing.T) {
 // reads, and would otherwise keep a cached result after a change in cmd.
 func dependOnSources(t *testing.T) {
 	t.Helper()
-	for _, dir := range []string{"../cmd", "../transport", "../cluster", "../bucket", "../ring"} {
+	for _, dir := range []string{"../cmd", "../transport", "../internal", "../cluster", "../bucket", "../ring"} {
 		if err := filepath.WalkDir(dir, func(_ string, _ fs.DirEntry, err error) error { return err }); err != nil {
 			t.Fatal(err)
 		}

@@ -1,7 +1,7 @@
 // Package keyparts parses the structured keys of policies and Envoy rules. Each part is a decimal
 // length, a type mark and text: 6:tokens3:ann.
 //
-// This package is part of Noria's engine. Applications do not need it.
+// This package is outside the contract of docs/reference/go-packages.md, and may change in any release.
 package keyparts
 
 import (

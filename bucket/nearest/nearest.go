@@ -1,6 +1,6 @@
 // Package nearest finds the known word that is most similar to a misspelled one.
 //
-// This package is part of Noria's engine. Applications do not need it.
+// This package is outside the contract of docs/reference/go-packages.md, and may change in any release.
 package nearest
 
 import "strings"

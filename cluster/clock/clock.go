@@ -5,7 +5,7 @@
 // It counts suspension on Linux, macOS and Windows. It cannot detect a hypervisor that stops all of
 // a guest's clocks.
 //
-// This package is part of Noria's engine. Applications do not need it.
+// This package is outside the contract of docs/reference/go-packages.md, and may change in any release.
 package clock
 
 import (

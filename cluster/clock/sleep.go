@@ -21,4 +21,6 @@ func Sleep(ctx context.Context, d time.Duration) error {
 }
 
 // Pause is Sleep for loops: it reports whether ctx is still live afterward.
-func Pause(ctx context.Context, d time.Duration) bool { return Sleep(ctx, d) == nil && ctx.Err() == nil }
+func Pause(ctx context.Context, d time.Duration) bool {
+	return Sleep(ctx, d) == nil && ctx.Err() == nil
+}

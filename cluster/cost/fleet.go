@@ -3,6 +3,8 @@
 // This package is part of Noria's engine. Applications do not need it. Only tests import it, to
 // compare it with measurements and to generate the tables in cluster/cost/README.md and
 // docs/tasks/sizing.md.
+//
+// This package is outside the contract of docs/reference/go-packages.md, and may change in any release.
 package cost
 
 import (

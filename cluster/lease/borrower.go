@@ -1,8 +1,6 @@
 // Package lease spends tokens leased from a key's holder, so that hot keys cost the holder almost
 // nothing. Nodes and transport/client use it.
 //
-// This package is part of Noria's engine. Applications do not need it.
-//
 // Record counts allowed checks and requests a lease for a hot key. Spend takes leased tokens
 // locally. RenewDue renews expiring leases and returns unused ones. The holder's side is in package
 // cluster.
@@ -11,6 +9,8 @@
 // sizes them. To run the lease tests:
 //
 //	TEST_TIER=all go test ./cluster ./cluster/lease ./transport/client -run Lease
+//
+// This package is outside the contract of docs/reference/go-packages.md, and may change in any release.
 package lease
 
 import (

@@ -2,7 +2,7 @@
 // audit history. Keys and values are opaque, but the prefix "h" is reserved for history. It does no
 // I/O and reads no clock: package cluster replicates and saves it.
 //
-// This package is part of Noria's engine. Applications do not need it.
+// This package is outside the contract of docs/reference/go-packages.md, and may change in any release.
 package ledger
 
 import (

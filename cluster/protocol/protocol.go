@@ -28,6 +28,8 @@
 //
 // Add an Op in ask.go, its encoding in transport/peer, and its handler in cluster/decide.go. Nodes
 // without it reject it, so raise newestVersion as for a required field.
+//
+// This package is outside the contract of docs/reference/go-packages.md, and may change in any release.
 package protocol
 
 import (

@@ -1,5 +1,7 @@
 // Package retry is a bounded queue of work that is sent in the background until it succeeds.
 // Applications do not need it: it is exported because the node and the gateway share it.
+//
+// This package is outside the contract of docs/reference/go-packages.md, and may change in any release.
 package retry
 
 import (

@@ -1,9 +1,9 @@
 // Package telemetry records a node's events, hot keys, decision counts and watched keys.
 //
-// This package is part of Noria's engine. Applications do not need it.
-//
 // All data is bounded, and checks never wait for readers. Package cluster records it and builds
 // reports for the console and metrics.
+//
+// This package is outside the contract of docs/reference/go-packages.md, and may change in any release.
 package telemetry
 
 import (

@@ -74,14 +74,16 @@ func TestRedisCommands(t *testing.T) {
 func TestProblemTypes(t *testing.T) {
 	testtier.Process(t)
 	var source strings.Builder
-	err := filepath.WalkDir("../../transport", func(path string, _ fs.DirEntry, err error) error {
-		if strings.HasSuffix(path, ".go") && !strings.HasSuffix(path, "_test.go") {
-			source.WriteString(read(t, path))
+	for _, dir := range []string{"../../transport", "../../internal"} {
+		err := filepath.WalkDir(dir, func(path string, _ fs.DirEntry, err error) error {
+			if strings.HasSuffix(path, ".go") && !strings.HasSuffix(path, "_test.go") {
+				source.WriteString(read(t, path))
+			}
+			return err
+		})
+		if err != nil {
+			t.Fatal(err)
 		}
-		return err
-	})
-	if err != nil {
-		t.Fatal(err)
 	}
 	var shown []string
 	for _, cell := range findAll(`(?m)^\| ([^|]*)`, apiSection(t, "Errors")) {

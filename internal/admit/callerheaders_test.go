@@ -13,8 +13,8 @@ import (
 )
 
 var (
-	headerRoute      = &policy.Route{IdentityHeaders: map[string]string{"X-Caller-Id": "identity.id"}}
-	withHeader = &policy.Policy{IdentityHeaders: []string{"X-Caller-Id"}}
+	headerRoute = &policy.Route{IdentityHeaders: map[string]string{"X-Caller-Id": "identity.id"}}
+	withHeader  = &policy.Policy{IdentityHeaders: []string{"X-Caller-Id"}}
 )
 
 // Every ID arrives unchanged, and says whether it is a namesake's.

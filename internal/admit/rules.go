@@ -1,8 +1,6 @@
 // Package admit holds the current policy, and takes a request from its credentials to a verdict.
 // Its adapters (the gateway, and packages auth and rules) only read requests and write responses.
 //
-// This package is for building servers. Applications use transport/noria.
-//
 // Each adapter creates its own Rules by default. Adapters that share Rules also share API keys and
 // key sets, and reload atomically.
 package admit

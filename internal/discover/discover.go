@@ -1,7 +1,5 @@
 // Package discover finds gossip addresses in DNS and files.
 //
-// This package is for applications.
-//
 // Use Finder.Find as cluster.Config.FindSeeds. It caches nothing.
 package discover
 

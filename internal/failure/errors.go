@@ -1,3 +1,4 @@
+// Package failure maps Noria's errors to gRPC codes, HTTP statuses and problem types.
 package failure
 
 import (

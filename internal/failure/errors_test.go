@@ -9,6 +9,7 @@ import (
 	"go/token"
 	"io/fs"
 	"os"
+	"path"
 	"strings"
 	"testing"
 	"time"
@@ -95,9 +96,9 @@ func TestTableIsComplete(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, pkg := range []string{"bucket", "cluster"} {
+	for _, pkg := range []string{"bucket", "bucket/store", "cluster"} {
 		for _, name := range exportedErrors(t, "../../"+pkg) {
-			defined := strings.Replace(pkg, "cluster", "protocol", 1) // cluster exports the errors of package protocol
+			defined := strings.Replace(path.Base(pkg), "cluster", "protocol", 1) // cluster exports the errors of package protocol
 			if !strings.Contains(strings.Join(strings.Fields(string(table)), ""), "{"+defined+"."+name+",") {
 				t.Errorf("%s.%s has no row in the table of errors.go", pkg, name)
 			}

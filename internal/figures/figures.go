@@ -1,7 +1,5 @@
 // Package figures defines the statistics of the gateway and the Envoy rate limit service, so that
 // package metrics need not import them.
-//
-// This package is part of Noria's engine. Applications do not need it.
 package figures
 
 // Gateway has the counts of a gateway; see gateway.Stats.

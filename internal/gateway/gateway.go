@@ -1,7 +1,5 @@
 // Package gateway is a reverse proxy that enforces the limits of a policy.
 //
-// This package is for building servers. Applications use transport/noria.
-//
 // A request's route determines its limits, which may be per client address, per caller or global.
 // One check charges all or none. LLM tokens are reserved before a call and settled after it. A
 // request holds a slot of each concurrency limit. Slots and unused tokens are released before the

@@ -1,6 +1,4 @@
 // Package httpstatus provides sets of HTTP status codes, for limits that count requests by their response.
-//
-// This package is for applications.
 package httpstatus
 
 import (

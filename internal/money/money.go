@@ -1,7 +1,5 @@
 // Package money provides dollar amounts and model prices. An amount is an int64 in billionths of a
 // dollar, so buckets count money like tokens.
-//
-// This package is for applications.
 package money
 
 import (

@@ -1,8 +1,6 @@
 // Package policy determines the limits of a request and their keys from YAML rules. It does no I/O
 // and reads no clock.
 //
-// This package is for building servers. Applications use transport/noria.
-//
 // The manual describes [the policy] and its [keys and conditions]. Editors can use
 // noria.schema.json in this directory.
 //

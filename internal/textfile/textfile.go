@@ -1,6 +1,4 @@
 // Package textfile reads text files as editors and shells save them.
-//
-// This package is part of Noria's engine. Applications do not need it.
 package textfile
 
 import (

@@ -1,6 +1,4 @@
 // Package watch reloads files when their contents change.
-//
-// This package is for building servers. Applications use transport/noria.
 package watch
 
 import (

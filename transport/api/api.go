@@ -1,9 +1,9 @@
 // Package api serves a node's public interface: gRPC and HTTP/JSON for checks, and HTTP for operators.
 //
-// This package is for building servers. Applications use transport/noria.
-//
 // A denial is a normal response. An error means that nothing was decided; failure.Of maps
 // it for callers.
+//
+// This package is outside the contract of docs/reference/go-packages.md, and may change in any release.
 package api
 
 import (

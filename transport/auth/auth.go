@@ -1,7 +1,5 @@
 // Package auth serves the authorization sub-requests of nginx, Caddy, Traefik and HAProxy.
 //
-// This package is for building servers. Applications use transport/noria.
-//
 // Proxies send GET /v1/auth/ROUTE to the --api port. The policy's route of that name lists the limits:
 //
 //	$ cat noria.yaml
@@ -34,6 +32,8 @@
 // 404.
 //
 // See docs/tasks/nginx-and-caddy.md for proxy configurations.
+//
+// This package is outside the contract of docs/reference/go-packages.md, and may change in any release.
 package auth
 
 import (

@@ -6,8 +6,6 @@
 //	{"responses":[{"status":"UNDER_LIMIT","limit":"5","remaining":"4","reset_time":"1795371612000","error":"",
 //	    "metadata":{"owner":"a"}}]}
 //
-// This package is for building servers. Applications use transport/noria.
-//
 // Request fields map as follows:
 //
 //	TOKEN_BUCKET           "window LIMIT per DURATION", or a calendar quota such as "quota LIMIT per day"
@@ -34,6 +32,8 @@
 //
 // A call's requests, up to 1,000, are decided independently, in order per bucket. Errors are per
 // request and use Gubernator's text. A holder timeout is such an error, not OVER_LIMIT.
+//
+// This package is outside the contract of docs/reference/go-packages.md, and may change in any release.
 package gubernator
 
 import (

@@ -68,7 +68,7 @@ const (
 
 // Run calls work while holding one of key's slots, and returns its error. If none is free, it
 // returns ErrBusy immediately. If the holder times out, the error also wraps
-// failure.ErrUndecided. See limiter.Limiter.Reserve for other errors.
+// transport.ErrUndecided. See limiter.Limiter.Reserve for other errors.
 //
 // The slot is renewed while work runs, and released even on a panic. If a stall or network
 // partition loses it, work's context is canceled with cause ErrSlotLost. If work then fails, Run's

@@ -1,8 +1,6 @@
 // Package redis serves the Redis protocol (RESP2 and RESP3), so that existing clients in any
 // language can use a node.
 //
-// This package is for building servers. Applications use transport/noria.
-//
 // It supports redis-cell, the scripts of common rate limiting libraries, and native commands:
 //
 //	CL.THROTTLE key max_burst count period [quantity]
@@ -32,4 +30,6 @@
 //
 // The codec is handwritten, so that a pipelined command allocates nothing, unlike with tidwall/redcon.
 // The go-redis parser is client-only and internal.
+//
+// This package is outside the contract of docs/reference/go-packages.md, and may change in any release.
 package redis

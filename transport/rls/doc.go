@@ -1,8 +1,6 @@
 // Package rls replaces Envoy's ratelimit service and reads its configuration. It serves
 // envoy.service.ratelimit.v3.RateLimitService over gRPC, and POST /json.
 //
-// This package is for building servers. Applications use transport/noria.
-//
 // Put YAML files like this in a directory, and run noria serve --rls-config DIR:
 //
 //	domain: messaging
@@ -34,4 +32,6 @@
 //   - Responses always have dynamic metadata, and headers unless Headers.Off is set.
 //   - is_negative_hits refunds up to a full bucket, and only if no other descriptor is denied. Any
 //     client may refund.
+//
+// This package is outside the contract of docs/reference/go-packages.md, and may change in any release.
 package rls

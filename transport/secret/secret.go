@@ -3,6 +3,8 @@
 // instead of importing this package.
 //
 // Every process that has the secret can act as any node. For per-node identities, use package certs.
+//
+// This package is outside the contract of docs/reference/go-packages.md, and may change in any release.
 package secret
 
 import (

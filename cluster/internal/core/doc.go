@@ -1,8 +1,6 @@
 // Package core decides which node holds, or owns, each partition. Only the holder serves ("decides
 // on") a partition's keys. It replicates them to a backup node, its heir.
 //
-// This package is part of Noria's engine. Applications do not need it.
-//
 // A [Core] is a deterministic state machine without goroutines, clock or network. Package cluster
 // and the simulator drive it alike:
 //

@@ -1,7 +1,5 @@
 // Package known stores, in a small file, the other members that a node knew.
 //
-// This package is part of Noria's engine. Applications do not need it.
-//
 // A restarted node reads the file to find its cluster again, even without configured seeds.
 package known
 

@@ -1,8 +1,6 @@
 // Package share decides requests while a key's holder is unreachable: each of N nodes may admit its
 // share, 1/N of the bucket's refill.
 //
-// This package is part of Noria's engine. Applications do not need it.
-//
 // Together, shares admit at most the refill since the loss, and never a second burst. The next
 // holder is charged for what they admitted. Sliding limits and limits with a ban have no shares,
 // because only the holder knows their history.

@@ -1,8 +1,6 @@
 // Package snapshot persists a node's buckets, a journal of their changes, and its ledger
 // (replicated overrides, grants and API keys), so that state survives a full-cluster restart.
 //
-// This package is part of Noria's engine. Applications do not need it.
-//
 // # The directory
 //
 // A directory belongs to one node of one cluster, whose process locks the file "lock". "buckets" is

@@ -1,6 +1,6 @@
 // Package arrows checks the imports between the packages of this repository:
 //
-//	cmd -> transport -> cluster -> {bucket, ring}      internal/policy -> bucket
+//	{cmd, e2e} -> transport -> internal -> cluster -> {bucket, ring}
 //
 // It reads the imports of every file, whatever its build tags, and needs no build.
 package arrows
@@ -46,52 +46,34 @@ func layers() []layer {
 		memberlist = "github.com/hashicorp/memberlist"
 		yaml       = "github.com/goccy/go-yaml"
 		cel        = "cel.dev/cel-go"
-		money      = Module + "/bucket/money"  // reads its prices with the parser of policies
-		policy     = Module + "/bucket/policy" // would bring yaml and cel into programs that embed a node
 		envoy      = "github.com/envoyproxy"
 		prometheus = "github.com/prometheus" // package metrics provides the values for Prometheus
 		otel       = "go.opentelemetry.io"   // package traces provides the spans for OpenTelemetry
 	)
+	var (
+		engine   = []string{"cluster", "bucket", "ring"}
+		internal = append([]string{"internal", "transport/noriapb", "transport/peerpb"}, engine...) // of transport, only messages
+		all      = append([]string{"transport", "internal"}, engine...)
+		parsing  = []string{"bucket", "internal/httpstatus", "internal/modeldate", "internal/money", "internal/textfile"}
+		network  = []string{prometheus, otel, grpc, protobuf, memberlist, envoy, "net/http"}
+	)
 	return []layer{
-		{
-			dir: "internal/money", allowed: []string{"bucket"},
-			forbidden: []string{prometheus, otel, grpc, protobuf, memberlist, envoy, "net/http", cel},
-		},
-		{
-			dir: "internal/policy", allowed: []string{"bucket"},
-			forbidden: []string{prometheus, otel, grpc, protobuf, memberlist, envoy, "net/http"},
-		},
-		{dir: "bucket", forbidden: []string{prometheus, otel, grpc, protobuf, memberlist, envoy, "net/http", yaml, cel, policy, money}},
-		{dir: "ring", forbidden: []string{prometheus, otel, grpc, protobuf, memberlist, envoy, "net/http", yaml, cel}},
-		{
-			dir: "cluster", allowed: []string{"cluster", "bucket", "ring"},
-			forbidden: []string{prometheus, otel, grpc, protobuf, envoy, yaml, cel, policy, money},
-		},
-		{dir: "transport/noriapb", allowed: []string{"transport/noriapb"}, forbidden: []string{memberlist, envoy}},
-		{dir: "transport/gubernatorpb", allowed: []string{"transport/gubernatorpb"}, forbidden: []string{memberlist, envoy}},
-		{dir: "transport/peerpb", allowed: []string{"transport/peerpb"}, forbidden: []string{memberlist, envoy}},
-		{
-			dir:       "internal/policy/descriptors",
-			allowed:   []string{"internal/policy/descriptors", "internal/policy/fit", "bucket"},
-			forbidden: []string{grpc, protobuf, memberlist, envoy, "net/http"},
-		},
-		// except for cmd, only this package uses Envoy's messages
-		{dir: "transport/rls", allowed: []string{"transport", "cluster", "bucket", "ring"}, forbidden: []string{memberlist}},
-		{dir: "transport", allowed: []string{"transport", "cluster", "bucket", "ring"}, forbidden: []string{memberlist, envoy}},
-		// internal/chaos/bench, internal/chaos and internal/chaos/oracle are linked into the binary, so neither they nor their
-		// dependencies may import testing.
-		{dir: "cmd", allowed: []string{"cmd", "transport", "cluster", "bucket", "ring", "internal/chaos/bench", "internal/chaos", "internal/chaos/oracle"}},
-		{
-			dir: "internal/chaos", allowed: []string{
-				"internal/chaos", "internal/chaos/oracle", "e2e/internal", "transport", "cluster", "bucket", "ring",
-			}, forbidden: []string{"testing"},
-		},
-		{dir: "internal/chaos/bench", allowed: []string{"cluster/clock", "e2e/internal", "transport/noriapb"}, forbidden: []string{"testing"}},
-		{dir: "e2e/internal/scenario", allowed: []string{"internal/chaos/oracle", "transport/peer", "cluster", "bucket", "ring"}}, // only for tests
-		{dir: "e2e/internal/bypass", allowed: []string{"transport", "cluster", "bucket"}},                                         // only for tests
-		{dir: "e2e/internal", allowed: []string{"cluster", "transport/noriapb"}, forbidden: []string{"testing"}},
-		{dir: "internal/chaos/oracle", allowed: []string{"internal/chaos/oracle", "bucket"}, forbidden: []string{"testing"}},
-		{dir: "e2e", allowed: []string{"e2e", "transport", "cluster", "bucket", "ring"}},
+		{dir: "bucket", forbidden: append([]string{yaml, cel}, network...)},
+		{dir: "ring", forbidden: append([]string{yaml, cel}, network...)},
+		{dir: "cluster", allowed: engine, forbidden: []string{prometheus, otel, grpc, protobuf, envoy, yaml, cel}},
+		{dir: "internal/money", allowed: append([]string{"internal/policy/strict"}, parsing...), forbidden: append([]string{cel}, network...)},
+		{dir: "internal/policy/xds", allowed: internal, forbidden: []string{memberlist}}, // receives Envoy's rules
+		{dir: "internal/policy", allowed: parsing, forbidden: network},
+		{dir: "internal/chaos/oracle", allowed: []string{"bucket"}, forbidden: []string{"testing"}}, // independent of what it judges
+		{dir: "internal/testkit", allowed: internal},
+		{dir: "internal", allowed: internal, forbidden: []string{memberlist, envoy, "testing"}},
+		{dir: "transport/noriapb", forbidden: []string{memberlist, envoy}},
+		{dir: "transport/gubernatorpb", forbidden: []string{memberlist, envoy}},
+		{dir: "transport/peerpb", forbidden: []string{memberlist, envoy}},
+		{dir: "transport/rls", allowed: all, forbidden: []string{memberlist}},
+		{dir: "transport", allowed: all, forbidden: []string{memberlist, envoy}},
+		{dir: "cmd", allowed: all},
+		{dir: "e2e", allowed: all},
 	}
 }
 
@@ -196,10 +178,10 @@ func joinNames(names []string) string {
 // within reports whether name is dir or below it.
 func within(name, dir string) bool { return name == dir || strings.HasPrefix(name, dir+"/") }
 
-// mayReadProcess reports whether a path may read flags, arguments and environment. e2e needs them
-// to start commands, and testtier to select tests.
+// mayReadProcess reports whether a path may read flags, arguments and environment. e2e and chaos need
+// them to start commands, and testtier to select tests.
 func mayReadProcess(name string) bool {
-	return within(name, "cmd") || within(name, "e2e") || within(name, "internal/testkit/testtier")
+	return within(name, "cmd") || within(name, "e2e") || within(name, "internal/chaos") || within(name, "internal/testkit/testtier")
 }
 
 func readsFlags(imported string) bool {

@@ -1,7 +1,5 @@
 // Package callers reports per-caller usage and changes limits and API keys at runtime. It backs the
 // admin API, CLI and console. Changes are stored in the ledger, the cluster's replicated settings.
-//
-// This package is for building servers. Applications use transport/noria.
 package callers
 
 import (

@@ -1,7 +1,5 @@
 // Package console serves the cluster dashboard, as a web page and as JSON.
 //
-// This package is for building servers. Applications use transport/noria.
-//
 // Any node's Console shows the whole cluster, and polls members only while a client is watching.
 // The page is embedded and self-contained. Only admins see keys.
 //

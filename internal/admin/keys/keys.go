@@ -1,7 +1,5 @@
 // Package keys lists and rotates gossip encryption keys across a cluster.
 //
-// This package is for building servers. Applications use transport/noria.
-//
 // Any member can coordinate a change over the peer ports. All members install a key before any uses
 // it, and all use it before the old one is removed, so gossip always stays readable. Each step
 // waits for all to confirm the previous one.

@@ -1,7 +1,5 @@
 // Package identity determines a request's caller and client address. The caller comes from an API
 // key, a JWT or a trusted proxy's header.
-//
-// This package is for building servers. Applications use transport/noria.
 package identity
 
 import (

@@ -1,7 +1,5 @@
 // Package demo is a mock LLM provider for trying out a gateway. Config and request headers set the
 // length, pace and usage of a response.
-//
-// This package is for building servers. Applications use transport/noria.
 package demo
 
 import (

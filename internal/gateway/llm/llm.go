@@ -1,8 +1,6 @@
 // Package llm estimates the cost of an LLM call from its request, and reads the actual cost from
 // the response as it is forwarded.
 //
-// This package is for building servers. Applications use transport/noria.
-//
 // It supports OpenAI, Anthropic, Google, Amazon, Ollama, Cohere and common self-hosted servers; see
 // dialects.go. Rate limit headers follow the OpenAI and Anthropic SDKs. It opens no connections.
 //

@@ -1,8 +1,6 @@
 // Package descriptors matches request descriptors against the configuration of Envoy's ratelimit
 // service. It does no I/O and reads no clock.
 //
-// This package is for building servers. Applications use transport/noria.
-//
 // Each YAML document has a domain and a descriptor tree:
 //
 //	domain: messaging

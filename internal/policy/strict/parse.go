@@ -1,7 +1,5 @@
 // Package strict parses handwritten YAML and reports errors with positions.
 //
-// This package is part of Noria's engine. Applications do not need it.
-//
 // It accepts one document of mappings, lists and scalars, without anchors, aliases, merges, tags or
 // duplicate names. Scalars stay verbatim text for parsers such as Whole and Duration, so nothing
 // becomes a number or date by accident.

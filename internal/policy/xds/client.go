@@ -1,7 +1,5 @@
 // Package xds receives rate limits from a control plane such as Envoy Gateway or Envoy AI Gateway.
 //
-// This package is for building servers. Applications use transport/noria.
-//
 // A Client subscribes to ratelimit.config.ratelimit.v3.RateLimitConfig over state-of-the-world ADS.
 // It ACKs valid configurations and NACKs invalid ones with the reason. The last valid one stays
 // active, also during outages.

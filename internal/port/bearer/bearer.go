@@ -1,6 +1,4 @@
 // Package bearer authenticates callers by bearer tokens.
-//
-// This package is for building servers. Applications use transport/noria.
 package bearer
 
 import (

@@ -1,6 +1,4 @@
 // Package certs loads server and node TLS certificates, and reloads them when their files change.
-//
-// This package is for building servers. Applications use transport/noria.
 package certs
 
 import (

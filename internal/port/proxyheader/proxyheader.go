@@ -1,6 +1,4 @@
 // Package proxyheader reads client addresses from the PROXY protocol (v1 and v2) of TCP load balancers.
-//
-// This package is for building servers. Applications use transport/noria.
 package proxyheader
 
 import (

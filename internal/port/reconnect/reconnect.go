@@ -1,7 +1,5 @@
 // Package reconnect asks clients to reconnect, so that a connection-level load balancer, such as a
 // Kubernetes Service, sends some to new or restarted nodes. In-flight calls and streams complete.
-//
-// This package is for building servers. Applications use transport/noria.
 package reconnect
 
 import (

@@ -1,8 +1,6 @@
 // Package shed protects a node from overload by limiting connections, queueing requests and
 // rejecting the least important first.
 //
-// This package is for building servers. Applications use transport/noria.
-//
 // The overload signal is the Go scheduler's p90 latency, which unlike an in-flight limit also
 // reflects unread requests. Above Config.Delay, reads are rejected and checks are queued. See
 // Nichols and Jacobson, Controlling Queue Delay (2012); Maurer, Fail at Scale (2015); Zhou et al.,

@@ -1,7 +1,5 @@
 // Package socket provides TCP connections whose system calls bypass Go's scheduler.
 //
-// This package is part of Noria's engine. Applications do not need it.
-//
 // The calls never block, because connections wait in the runtime's poller. Package net still
 // notifies the scheduler, which wakes the monitor thread of an idle process, and a node is idle
 // between any two messages. That causes half of the context switches between two processes, and a

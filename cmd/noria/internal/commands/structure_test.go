@@ -66,7 +66,7 @@ type listedPackage struct {
 // imports, with an importer for all dependencies.
 func listPackages(t *testing.T, module string, patterns ...string) (own []listedPackage, compiled types.Importer) {
 	t.Helper()
-	patterns = append(patterns, "./bucket/...", "./cluster/...", "./ring/...", "./transport/...")
+	patterns = append(patterns, "./bucket/...", "./cluster/...", "./internal/...", "./ring/...", "./transport/...")
 	list := exec.Command("go", append([]string{"list", "-export", "-deps", "-json=ImportPath,Export,Name,Dir,GoFiles"}, patterns...)...)
 	list.Dir, list.Stderr = "../../../..", os.Stderr
 	out, err := list.Output()
