@@ -47,10 +47,3 @@ func (b *Bucket) lastTurn(now Instant, p *Plan, since int64) int64 {
 	}
 	return at + (over-1)/p.n + 1
 }
-
-// MayHaveWaiters reports whether requests may still be queued. A refund must then count all of
-// since (see Refund), because their turns are guaranteed.
-func (b *Bucket) MayHaveWaiters(now Instant, p *Plan, since int64) bool {
-	_, hasQueue := p.kind.(queued)
-	return hasQueue && b.lastTurn(now, p, since) > p.ceil(now)
-}

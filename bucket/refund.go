@@ -20,9 +20,6 @@ func (r Receipt) Without(units int64) Receipt {
 	return r
 }
 
-// WasFull reports whether r's units were taken from a full bucket.
-func (r Receipt) WasFull() bool { return r.owed <= 0 }
-
 // Receipt returns the receipt for an allowed Take of cost, which must be the last change to b.
 func (b *Bucket) Receipt(p *Plan, cost int64) Receipt {
 	return Receipt{units: cost * p.p, owed: b.debt - cost*p.p, at: b.at}
@@ -43,12 +40,6 @@ func (b *Bucket) Slack(now Instant, p *Plan, r Receipt, since int64) int64 {
 	return p.kind.slack(now, p, *b, r, since)
 }
 
-// SlackBefore returns the Slack that r had just before a later Take, under a limit that refills and
-// has no queue.
-func (r Receipt) SlackBefore(p *Plan, later Receipt) int64 {
-	return r.minDebt(p, p.lastTake(later.at), 0)
-}
-
 // minDebt returns a lower bound on the debt from r until the given tick, including r's units, or 0
 // if the bucket may have been full.
 func (r Receipt) minDebt(p *Plan, until, since int64) int64 {
@@ -57,18 +48,6 @@ func (r Receipt) minDebt(p *Plan, until, since int64) int64 {
 		return 0
 	}
 	return max(0, r.units+r.owed-int64(paid)-max(since, 0))
-}
-
-// Below returns an empty receipt for the debt that precedes r's units. since is as in Refund.
-func (r Receipt) Below(since int64) Receipt {
-	return Receipt{owed: r.owed - min(max(since, 0), MaxDebt), at: r.at}
-}
-
-// Covers reports whether r's debt is at least o's, under a refilling limit, so that refunding units
-// above r does not lower o. since applies to o, as in Refund.
-func (r Receipt) Covers(p *Plan, o Receipt, since int64) bool {
-	at := max(r.at, o.at)
-	return r.minDebt(p, at, 0) >= o.minDebt(p, at, since)
 }
 
 // ReceiptOf returns a receipt for units taken from a copy of b, refundable up to slack.

@@ -4,8 +4,6 @@ import (
 	"iter"
 )
 
-// This file diffs two sorted member lists in one pass.
-
 // PairByID yields each ID's indexes in a and b, in order, with -1 where it is absent. Both lists must
 // be sorted by unique ID.
 func PairByID(a, b []Member) iter.Seq2[int, int] {

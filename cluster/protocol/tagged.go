@@ -10,7 +10,7 @@ import (
 )
 
 // This file encodes the fields that follow the fixed layout of a ledger message, a scheduler
-// message or gossip metadata. Package protocol explains how to add a field.
+// message or gossip metadata. The package comment explains how to add a field.
 //
 // A field is its number and the length of its value, both as unsigned varints, and then the value.
 

@@ -230,12 +230,8 @@ func (t *Turn) Done(used []int64) {
 	})
 }
 
-// Retry ends the turn and waits for another, ahead of the tenant's newer calls. Its results are those of Service.Wait.
-func (t *Turn) Retry(ctx context.Context, check Check) (*Turn, error) {
-	return t.RetryAt(ctx, anywhere(check))
-}
-
-// RetryAt is Retry for a call with Upstreams.
+// RetryAt ends the turn and waits for another, ahead of the tenant's newer calls. Its results are
+// those of Service.WaitAt.
 func (t *Turn) RetryAt(ctx context.Context, check CheckAt) (*Turn, error) {
 	t.Done(nil)
 	next := &Turn{service: t.service, call: t.call, since: t.since, waited: t.waited}

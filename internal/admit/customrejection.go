@@ -12,8 +12,6 @@ import (
 	"github.com/noriahq/noria/internal/problem"
 )
 
-// This file writes a route's custom rejections.
-
 // WriteCustomRejection responds with one of custom's bodies if a limit has denied r, and reports whether it did.
 func WriteCustomRejection(w http.ResponseWriter, r *http.Request, custom policy.Rejection, p *problem.Problem) bool {
 	if p.Status != http.StatusTooManyRequests && (p.Status != http.StatusForbidden || p.DeniedBy == "") {

@@ -2,10 +2,7 @@ package failure
 
 import "errors"
 
-// This file defines the errors of package client that other packages test for, so that
-// they do not link the client.
-
-// See package client.
+// Errors of package client. Other packages test for them here, so that they do not link it.
 var (
 	ErrClosed = errors.New("client is closed")
 	ErrLost   = errors.New("connection lost")

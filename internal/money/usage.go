@@ -7,8 +7,6 @@ import (
 
 // This file defines and weighs the kinds of usage that model providers price. Policies set
 // weights by kind, and the gateway reads counts from responses.
-//
-// This package is part of Noria's engine. Applications do not need it.
 
 // A Kind is something that a provider prices. Kinds do not overlap: each token belongs to one of them.
 type Kind uint8

@@ -10,8 +10,7 @@ import (
 	"github.com/noriahq/noria/bucket"
 )
 
-// This file turns decisions into rate limit headers and denial reasons. Package api exports
-// it, but links net/http/pprof, which must stay off an embedding service's default mux.
+// This file turns decisions into rate limit headers and denial reasons.
 
 // Applied is a limit that applies to a request, together with its decision.
 type Applied struct {

@@ -1,4 +1,5 @@
-// Package problem writes HTTP rejections as RFC 9457 problem details.
+// Package problem describes decisions and rejections to callers: as rate limit headers, RFC 9457
+// problem details, and gRPC errors.
 package problem
 
 import (

@@ -1,4 +1,4 @@
-// Package ratelog rate-limits warnings.
+// Package ratelog keeps logs bounded and free of secrets: it rate-limits warnings, and redacts errors.
 package ratelog
 
 import (

@@ -5,10 +5,6 @@ import (
 	"strings"
 )
 
-// This file removes possible secrets from library errors before they reach logs and spans.
-//
-// This package is part of Noria's engine. Applications do not need it.
-
 var (
 	quotedURL   = regexp.MustCompile(`"(https?://[^"?\\]*)\?(?:[^"\\]|\\.)*"`)
 	unquotedURL = regexp.MustCompile(`(https?://[^"?\s]*)\?[^"\s]+`)

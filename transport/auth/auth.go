@@ -38,7 +38,6 @@ package auth
 
 import (
 	"cmp"
-	"context"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -104,7 +103,7 @@ type Handler struct {
 	rules  atomic.Pointer[rules]
 }
 
-// New returns a Handler. It opens only the files that the policy names. The caller has to call Run too. Errors wrap
+// New returns a Handler. It opens only the files that the policy names. Errors wrap
 // ErrConfig.
 func New(c Config) (_ *Handler, err error) {
 	if c.Limiter == nil {
@@ -134,9 +133,6 @@ func (h *Handler) Prepare(p *policy.Policy) (use func(), err error) {
 	use, err = h.config.Rules.Prepare(p)
 	return use, configError(err)
 }
-
-// Run reloads credential files when they change, until ctx ends. It returns nil.
-func (h *Handler) Run(ctx context.Context) error { return h.config.Rules.Run(ctx) }
 
 // ServeHTTP implements http.Handler.
 func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {

@@ -8,7 +8,7 @@ import (
 
 // This file classifies an attempt to send a request to an upstream, for every kind of route.
 //
-// A class answers two separate questions: whether the upstream is unhealthy, and whether the request
+// An Outcome answers two separate questions: whether the upstream is unhealthy, and whether the request
 // may be sent again. Statuses count by their first digit, so an unknown one is never a success.
 
 // A Outcome is the result of one attempt.

@@ -5,8 +5,6 @@ import (
 	"math/bits"
 )
 
-// This file has sets of a route's upstreams, by index.
-
 // MaxUpstreams bounds the upstreams of a route.
 const MaxUpstreams = 100
 

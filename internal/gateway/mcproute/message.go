@@ -13,8 +13,6 @@ import (
 
 // This file parses Model Context Protocol requests and writes rejections that its clients
 // understand. It supports streamable HTTP, and opens no connections.
-//
-// This package is for building servers. Applications use transport/noria.
 
 // maxMessages is per request.
 const maxMessages = 100

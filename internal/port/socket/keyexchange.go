@@ -2,8 +2,6 @@ package socket
 
 import "crypto/tls"
 
-// This file chooses the TLS key exchanges that a node offers to its peers.
-
 // PeerKeyExchanges returns a peer client's tls.Config.CurvePreferences.
 //
 // They are Go's defaults. Without an explicit list, a client also generates a P-384 key for servers

@@ -1,4 +1,5 @@
-// Package socket provides TCP connections whose system calls bypass Go's scheduler.
+// Package socket provides TCP connections whose system calls bypass Go's scheduler, and the gRPC
+// and TLS settings that ports share.
 //
 // The calls never block, because connections wait in the runtime's poller. Package net still
 // notifies the scheduler, which wakes the monitor thread of an idle process, and a node is idle

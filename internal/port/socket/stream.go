@@ -7,10 +7,6 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// This file aborts gRPC server streams while their handlers run.
-//
-// This package is part of Noria's engine. Applications do not need it.
-
 // ServeStream runs serve, the handler of ctx's stream, and returns its error. It runs watch concurrently
 // until serve returns or the stream ends. An error from watch becomes the stream's status and
 // Serve's result. ctx is then canceled, and serve can no longer send or receive.

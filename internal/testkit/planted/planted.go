@@ -96,9 +96,9 @@ func bugs() map[string][]edit {
 
 		// Partial replicas.
 		"changes-lack-lineage": {{"replicate.go", "cutChanges(now, n.Store, all)", "OLD\nif BUG { lineage = nil }"}},
-		"parcels-lack-lineage": {{"parcel.go", "range chunkStates(now, p, store, allStates, n.sizes)", `range func() [][]store.State {
+		"parcels-lack-lineage": {{"parcel.go", "range chunkStates(now, p, buckets, allStates, n.sizes)", `range func() [][]store.State {
 		if BUG { return slices.Collect(chunkBySize(allStates, n.sizes.parcelEntries, stateSize)) }
-		return chunkStates(now, p, store, allStates, n.sizes)
+		return chunkStates(now, p, buckets, allStates, n.sizes)
 	}()`}},
 
 		// Claims and failover.
