@@ -74,7 +74,7 @@ type Request struct {
 	AwaitsCopies bool
 
 	// Served means that Cost is the final cost of an admitted request. Store.Overdraw then allows
-	// more debt, and Store.Give refunds a sliding window's oldest tokens instead of the newest.
+	// more debt, and Store.Credit refunds a sliding window's oldest tokens instead of the newest.
 	// With Reserve, Cost is an estimate, which cluster.Node.Charge reserves even if the bucket is
 	// empty. Other methods ignore it.
 	Served bool

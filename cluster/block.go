@@ -48,16 +48,16 @@ type blockCall struct {
 	holder *holder
 }
 
-// deliver applies b at the holder of its key, locally or with a peer request (Ask).
+// deliver applies b at the holder of its key, locally or with a peer request.
 func (b *blockCall) deliver(ctx context.Context) error {
 	h := b.holder
 	for budget := h.forwarder.newRetryBudget(ctx, h.self.now()); ; {
-		a := h.peers.NewAsk(protocol.OpBlock)
-		a.Checks = append(a.Checks, b.Check)
-		if err := h.forwarder.forwardToHolder(ctx, a, b.Partition, &budget); !errors.Is(err, errLocalHolder) {
+		req := h.peers.NewRequest(protocol.OpBlock)
+		req.Checks = append(req.Checks, b.Check)
+		if err := h.forwarder.forwardToHolder(ctx, req, b.Partition, &budget); !errors.Is(err, errLocalHolder) {
 			return err
 		}
-		h.peers.ReleaseAsk(a)
+		h.peers.ReleaseRequest(req)
 		if err := b.applyLocal(ctx, budget.deadline); !errors.Is(err, store.ErrMoved) {
 			return err
 		}

@@ -44,7 +44,7 @@ func (n *Node) Charge(ctx context.Context, req bucket.Request) (err error) {
 	}
 	p := v.Table.Partition(ring.Hash(req.Key))
 	err = n.charger.chargeHolder(ctx, share.Charge{Partition: p, Request: req})
-	if err == nil || errors.Is(err, protocol.ErrAskInvalid) || errors.Is(err, bucket.ErrFull) {
+	if err == nil || errors.Is(err, protocol.ErrInvalidRequest) || errors.Is(err, bucket.ErrFull) {
 		return err
 	}
 	now := n.self.now()
@@ -139,12 +139,12 @@ func (c *charger) deliver(ctx context.Context, charge share.Charge) error {
 }
 
 func (c *charger) chargeHolder(ctx context.Context, charge share.Charge) error {
-	a := c.peers.NewAsk(protocol.OpCharge)
-	a.Checks = append(a.Checks, protocol.Check{Partition: charge.Partition, Request: charge.Request})
+	req := c.peers.NewRequest(protocol.OpCharge)
+	req.Checks = append(req.Checks, protocol.Check{Partition: charge.Partition, Request: charge.Request})
 	budget := c.forwarder.newShortRetryBudget(ctx)
-	err := c.forwarder.forwardToHolder(ctx, a, charge.Partition, &budget)
+	err := c.forwarder.forwardToHolder(ctx, req, charge.Partition, &budget)
 	if err == nil || errors.Is(err, errLocalHolder) { // after other errors the transport may still use the request
-		c.peers.ReleaseAsk(a)
+		c.peers.ReleaseRequest(req)
 	}
 	if errors.Is(err, errLocalHolder) {
 		if now := c.self.now(); c.driver.IsHolder(charge.Partition) && c.driver.Decides(now) {

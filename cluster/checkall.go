@@ -179,7 +179,7 @@ func (mc *multiCheck) recordDemands() {
 	now := mc.checker.self.now()
 	for i := range mc.groups {
 		g := &mc.groups[i]
-		if g.ask == nil || g.state != stateTaken {
+		if g.request == nil || g.state != stateTaken {
 			continue
 		}
 		for _, k := range g.reqs {
@@ -192,7 +192,7 @@ func (mc *multiCheck) recordDemands() {
 func (mc *multiCheck) cacheDenials(expired *denials.Denial) {
 	for i := range mc.groups {
 		g := &mc.groups[i]
-		if g.ask == nil || g.state != stateDenied && g.state != stateTaken {
+		if g.request == nil || g.state != stateDenied && g.state != stateTaken {
 			continue
 		}
 		for _, k := range g.reqs {
@@ -205,7 +205,7 @@ func (mc *multiCheck) cacheDenials(expired *denials.Denial) {
 			h := ring.Hash(r.Key)
 			var next *denials.Denial
 			if !d.Allowed {
-				next = mc.checker.denials.FromResponse(g.sent, mc.partition(k), r, d, &g.ask.Answer)
+				next = mc.checker.denials.FromResponse(g.sent, mc.partition(k), r, d, &g.request.Response)
 			}
 			if isRefresh {
 				mc.checker.denials.OnResponse(h, r.Key, g.sent, expired, next, d.Remaining)

@@ -43,7 +43,7 @@ func (n *Node) CheckEach(ctx context.Context, checks []*SingleCheck) {
 	n.checker.checkBatches.Put(b)
 }
 
-// maxInFlight bounds the concurrent peer requests (Asks) of one CheckEach.
+// maxInFlight bounds the concurrent peer requests of one CheckEach.
 const maxInFlight = 128
 
 // A checkBatch is a set of mutually independent checks.
@@ -100,7 +100,7 @@ func (b *checkBatch) decide(ctx context.Context, checks []*SingleCheck) (later [
 			b.goCheck(ctx, c, k, budget) // a denial found here has expired, and may have to wait for a refresh
 			continue
 		}
-		b.checker.prepareAsk(ctx, &k, &c.Request, &budget)
+		b.checker.prepareRequest(ctx, &k, &c.Request, &budget)
 		b.sent = append(b.sent, sentCheck{c, k})
 	}
 	b.send()
@@ -113,11 +113,11 @@ func (b *checkBatch) decide(ctx context.Context, checks []*SingleCheck) (later [
 	return later
 }
 
-// goCheck decides c in a goroutine, retrying k's Ask if it has one.
+// goCheck decides c in a goroutine, retrying k's Request if it has one.
 func (b *checkBatch) goCheck(ctx context.Context, c *SingleCheck, k forwardedCheck, budget retryBudget) {
 	b.running.Go(func() {
 		defer b.checker.guard.Catch(&c.Err)
-		if k.ask != nil {
+		if k.request != nil {
 			c.Err = b.checker.retryForward(ctx, &k, &c.Request, &budget, &c.Decision)
 		} else {
 			c.Err = b.checker.forwardCheck(ctx, k.hash, k.part, &c.Request, &budget, &c.Decision)
@@ -151,14 +151,14 @@ func (b *checkBatch) decideWithoutWaiting(ctx context.Context, v *peers.View, h 
 	return isDecided || c.Err != nil
 }
 
-// send queues all Asks within microseconds, so that each member gets one message.
+// send queues all Requests within microseconds, so that each member gets one message.
 func (b *checkBatch) send() {
 	if len(b.sent) == 0 {
 		return
 	}
 	for i := range b.sent {
 		k := &b.sent[i]
-		k.to.Conn.Ask(k.ask)
+		k.to.Conn.Send(k.request)
 	}
 }
 
@@ -166,8 +166,8 @@ func (b *checkBatch) await(ctx context.Context, budget *retryBudget) {
 	for i := range slices.Backward(b.sent) { // responses come in order, so this blocks once per member
 		k := &b.sent[i]
 		var err error
-		if k.isFinished = peers.IsFinished(k.ask); !k.isFinished { // a tenth of the cost of a select
-			k.isFinished, err = awaitAskOrLate(ctx, k.ask)
+		if k.isFinished = peers.IsFinished(k.request); !k.isFinished { // a tenth of the cost of a select
+			k.isFinished, err = awaitRequestOrLate(ctx, k.request)
 		}
 		switch {
 		case err != nil:

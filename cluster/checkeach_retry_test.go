@@ -11,30 +11,30 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// Each case scripts how node b responds to a forwarded request (an Ask).
+// Each case scripts how node b responds to a forwarded request (a Request).
 
 // Extra retries could charge a request twice.
 func TestCheckEachRetriesLikeCheck(t *testing.T) {
-	for name, first := range map[string]func(a *protocol.Ask) error{
-		"not the holder": func(a *protocol.Ask) error {
-			a.Answer = protocol.Answer{Status: protocol.NotHolder, Holder: "c", Term: 9}
+	for name, first := range map[string]func(req *protocol.Request) error{
+		"not the holder": func(req *protocol.Request) error {
+			req.Response = protocol.Response{Status: protocol.NotHolder, Holder: "c", Term: 9}
 			return nil
 		},
-		"invalid": func(a *protocol.Ask) error {
-			a.Answer = protocol.Answer{Status: protocol.Invalid, Reason: "so"}
+		"invalid": func(req *protocol.Request) error {
+			req.Response = protocol.Response{Status: protocol.Invalid, Reason: "so"}
 			return nil
 		},
-		"broken stream": func(*protocol.Ask) error { return protocol.ErrPeerLost },
-		"silence":       func(*protocol.Ask) error { return protocol.ErrPeerSilent },
+		"broken stream": func(*protocol.Request) error { return protocol.ErrPeerLost },
+		"silence":       func(*protocol.Request) error { return protocol.ErrPeerSilent },
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				run := func(check func(n *Node, r bucket.Request) (bucket.Decision, error)) string {
-					n, s, r := scriptedNode(t, func(to ring.Member, a *protocol.Ask) error {
+					n, s, r := scriptedNode(t, func(to ring.Member, req *protocol.Request) error {
 						if to == "b" {
-							return first(a)
+							return first(req)
 						}
-						return respondAllowed(a, to)
+						return respondAllowed(req, to)
 					})
 					d, err := check(n, r)
 					return fmt.Sprintf("%+v, %v after asking %v", d, err, slices.Compact(slices.Clone(s.recipients)))

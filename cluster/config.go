@@ -193,7 +193,7 @@ type Config struct {
 	// Trace, if set, is called with a request's context before each peer message for it. It may
 	// return a callback for the response status or error. Both are called concurrently and must not
 	// block. nil costs nothing.
-	Trace func(ctx context.Context, h Hop) func(s protocol.AnswerStatus, err error)
+	Trace func(ctx context.Context, h Hop) func(s protocol.ResponseStatus, err error)
 
 	// RejectedReload, if set, returns one short line on why a configuration reload failed, or "",
 	// for Status.Warnings and reports. It is called concurrently and must not block.

@@ -39,16 +39,16 @@ func TestUnknownOperationIsRejected(t *testing.T) {
 	tokens(t, n, "quota", "quota 100", 60)
 	msg := (&core.Message{Kind: core.Merge + 1, Boot: 7}).Append(nil)
 	check := protocol.Check{Request: bucket.Request{Key: "quota", Limit: bucket.Limit{Burst: 100}, Cost: 1}}
-	asks := []protocol.Ask{
-		{Op: protocol.OpTell, Body: msg},
-		{Op: protocol.OpTell, Body: append((&core.Message{Kind: core.Beat}).Append(nil), 1, 2, 3)},
+	reqs := []protocol.Request{
+		{Op: protocol.OpCoreMessage, Body: msg},
+		{Op: protocol.OpCoreMessage, Body: append((&core.Message{Kind: core.Heartbeat}).Append(nil), 1, 2, 3)},
 		{Op: 99, Checks: []protocol.Check{check}},
 	}
-	n.Answer("b", asks)
+	n.Handle("b", reqs)
 	for i, want := range []string{"field 1 is 7", "3 bytes too many", ""} {
-		a := &asks[i].Answer
-		if i < 2 && a.Status != protocol.Invalid || a.Status == protocol.Decided || !strings.Contains(a.Reason, want) {
-			t.Errorf("request %d gets %d, %q; want a rejection with %q", i, a.Status, a.Reason, want)
+		resp := &reqs[i].Response
+		if i < 2 && resp.Status != protocol.Invalid || resp.Status == protocol.Decided || !strings.Contains(resp.Reason, want) {
+			t.Errorf("request %d gets %d, %q; want a rejection with %q", i, resp.Status, resp.Reason, want)
 		}
 	}
 	if got := tokens(t, n, "quota", "quota 100", 0); got != 40 {
@@ -66,7 +66,7 @@ func TestRefundAfterCanceledHandoff(t *testing.T) {
 		checks = append(checks, protocol.Check{Partition: p, Request: bucket.Request{Key: key, Limit: bucket.Limit{Burst: 100}, Cost: 1}})
 	}
 	serve := func(op protocol.Op, checks []protocol.Check) {
-		if err := n.holder.doOperation(n.self.now(), "b", &protocol.Ask{Op: op, Hold: 7, Checks: checks}); err != nil {
+		if err := n.holder.doOperation(n.self.now(), "b", &protocol.Request{Op: op, Hold: 7, Checks: checks}); err != nil {
 			t.Fatalf("operation %d: %v", op, err)
 		}
 	}

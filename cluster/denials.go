@@ -12,8 +12,8 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// Other nodes cache a holder's denials. When a key regains tokens early or is blocked, an OpForget
-// peer request (Ask) tells each node to drop its entry.
+// Other nodes cache a holder's denials. When a key regains tokens early or is blocked, an OpInvalidateDenials
+// peer request tells each node to drop its entry.
 
 // onCredit invalidates any cached denials after tokens were returned to key. Without any, it returns nil.
 func (h *holder) onCredit(now bucket.Instant, p ring.Partition, key string) (dropped <-chan struct{}) {
@@ -67,18 +67,18 @@ func (h *holder) broadcastForget(p ring.Partition, key string, blockFor time.Dur
 			continue
 		}
 		isSilent := m.IsSilent()
-		a := h.peers.NewAsk(protocol.OpForget)
-		a.Checks = append(a.Checks, protocol.Check{Partition: p, Request: bucket.Request{Key: key}, BlockFor: blockFor})
-		a.Wait = timing.MaxDenial
+		req := h.peers.NewRequest(protocol.OpInvalidateDenials)
+		req.Checks = append(req.Checks, protocol.Check{Partition: p, Request: bucket.Request{Key: key}, BlockFor: blockFor})
+		req.Wait = timing.MaxDenial
 		isSent := h.guard.Go(func() {
-			<-a.Finished() // after an error the denial stays cached until it expires
-			h.peers.ReleaseAsk(a)
+			<-req.Finished() // after an error the denial stays cached until it expires
+			h.peers.ReleaseRequest(req)
 			if !isSilent {
 				done <- struct{}{}
 			}
 		})
 		if isSent {
-			m.Conn.Ask(a)
+			m.Conn.Send(req)
 		}
 		if !isSent || isSilent {
 			done <- struct{}{}

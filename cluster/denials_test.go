@@ -16,13 +16,13 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// An Ask is a peer request. OpForget invalidates a key's cached denial, and Ask.Hold is the ID by
+// OpInvalidateDenials invalidates a key's cached denial, and Request.Hold is the ID by
 // which OpRefund rolls back an OpTake. Status.Repeated counts cached denials served.
 
-func respondDenied(a *protocol.Ask, by ring.Member, wait time.Duration) error {
-	a.Answer = protocol.Answer{Status: protocol.Decided, Holder: by, Term: 3}
-	for i := range a.Checks {
-		a.Checks[i].Decision = bucket.Decision{RetryAfter: wait, ResetAfter: time.Second}
+func respondDenied(req *protocol.Request, by ring.Member, wait time.Duration) error {
+	req.Response = protocol.Response{Status: protocol.Decided, Holder: by, Term: 3}
+	for i := range req.Checks {
+		req.Checks[i].Decision = bucket.Decision{RetryAfter: wait, ResetAfter: time.Second}
 	}
 	return nil
 }
@@ -30,7 +30,7 @@ func respondDenied(a *protocol.Ask, by ring.Member, wait time.Duration) error {
 // A denial is cached until RetryAfter, but only for requests that the holder could not allow.
 func TestDenialIsCached(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n, s, r := scriptedNode(t, func(to ring.Member, a *protocol.Ask) error { return respondDenied(a, to, 100*time.Millisecond) })
+		n, s, r := scriptedNode(t, func(to ring.Member, req *protocol.Request) error { return respondDenied(req, to, 100*time.Millisecond) })
 		r.Limit, r.Cost = bucket.Limit{Tokens: 10, Per: time.Second, Burst: 10}, 2
 		check := func(change func(*bucket.Request)) (d bucket.Decision, forwarded bool) {
 			t.Helper()
@@ -84,7 +84,7 @@ func TestDenialIsCached(t *testing.T) {
 
 func TestPermanentDenialExpiresFromCache(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n, s, r := scriptedNode(t, func(to ring.Member, a *protocol.Ask) error { return respondDenied(a, to, bucket.Never) })
+		n, s, r := scriptedNode(t, func(to ring.Member, req *protocol.Request) error { return respondDenied(req, to, bucket.Never) })
 		for range 2 {
 			if d, err := n.Check(t.Context(), r); err != nil || d.RetryAfter != bucket.Never {
 				t.Fatalf("Check: %+v, %v, want it denied for ever", d, err)
@@ -106,15 +106,15 @@ func TestPermanentDenialExpiresFromCache(t *testing.T) {
 func TestDenialRefreshIsSingleFlight(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var asked, tokens atomic.Int64
-		n, _, r := scriptedNode(t, func(to ring.Member, a *protocol.Ask) error {
+		n, _, r := scriptedNode(t, func(to ring.Member, req *protocol.Request) error {
 			asked.Add(1)
 			time.Sleep(5 * time.Millisecond)
 			left := tokens.Add(-1)
 			if left < 0 {
-				return respondDenied(a, to, 100*time.Millisecond)
+				return respondDenied(req, to, 100*time.Millisecond)
 			}
-			respondAllowed(a, to)
-			a.Checks[0].Decision.Remaining = left
+			respondAllowed(req, to)
+			req.Checks[0].Decision.Remaining = left
 			return nil
 		})
 		r.Limit = bucket.Limit{Burst: 100} // a quota's admission predicts no denial
@@ -155,7 +155,7 @@ func TestDenialRefreshIsSingleFlight(t *testing.T) {
 
 func TestAbandonedRefreshPassesToNextCaller(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n, s, r := scriptedNode(t, func(to ring.Member, a *protocol.Ask) error { return respondDenied(a, to, 100*time.Millisecond) })
+		n, s, r := scriptedNode(t, func(to ring.Member, req *protocol.Request) error { return respondDenied(req, to, 100*time.Millisecond) })
 		n.Check(t.Context(), r)
 		time.Sleep(100 * time.Millisecond)
 		_, _, expired := n.denials.Deny(t.Context(), ring.Hash(r.Key), &r, n.self.now()+bucket.Instant(time.Second), false)
@@ -183,7 +183,7 @@ func TestAbandonedRefreshPassesToNextCaller(t *testing.T) {
 
 func TestWaitForRefreshTimesOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n, s, r := scriptedNode(t, func(to ring.Member, a *protocol.Ask) error { return respondDenied(a, to, 100*time.Millisecond) })
+		n, s, r := scriptedNode(t, func(to ring.Member, req *protocol.Request) error { return respondDenied(req, to, 100*time.Millisecond) })
 		n.Check(t.Context(), r)
 		time.Sleep(100 * time.Millisecond)
 		if _, _, expired := n.denials.Deny(t.Context(), ring.Hash(r.Key), &r, n.self.now()+bucket.Instant(time.Second),
@@ -208,18 +208,18 @@ func TestInvalidationDropsCachedAndInFlightDenials(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var n *Node
 		forget := func(r bucket.Request) {
-			asks := []protocol.Ask{{Op: protocol.OpForget, Wait: time.Second, Checks: []protocol.Check{{Request: bucket.Request{Key: r.Key}}}}}
-			n.Answer("b", asks)
-			if asks[0].Answer.Status != protocol.Decided {
-				t.Errorf("OpForget: %+v", asks[0].Answer)
+			reqs := []protocol.Request{{Op: protocol.OpInvalidateDenials, Wait: time.Second, Checks: []protocol.Check{{Request: bucket.Request{Key: r.Key}}}}}
+			n.Handle("b", reqs)
+			if reqs[0].Response.Status != protocol.Decided {
+				t.Errorf("OpForget: %+v", reqs[0].Response)
 			}
 		}
 		meanwhile := false
-		n, s, r := scriptedNode(t, func(to ring.Member, a *protocol.Ask) error {
+		n, s, r := scriptedNode(t, func(to ring.Member, req *protocol.Request) error {
 			if meanwhile {
-				forget(a.Checks[0].Request)
+				forget(req.Checks[0].Request)
 			}
-			return respondDenied(a, to, time.Second)
+			return respondDenied(req, to, time.Second)
 		})
 		for i, want := range []int{1, 1, 2, 3, 4, 4} {
 			meanwhile = i == 3 || i == 2
@@ -239,16 +239,16 @@ func TestInvalidationDropsCachedAndInFlightDenials(t *testing.T) {
 func TestRefundInvalidatesOnlyDeniedKeys(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var notified []string
-		n, _, r := scriptedNode(t, func(to ring.Member, a *protocol.Ask) error {
-			if a.Op == protocol.OpForget {
-				notified = append(notified, string(to)+" "+a.Checks[0].Request.Key)
+		n, _, r := scriptedNode(t, func(to ring.Member, req *protocol.Request) error {
+			if req.Op == protocol.OpInvalidateDenials {
+				notified = append(notified, string(to)+" "+req.Checks[0].Request.Key)
 			}
-			return respondAllowed(a, to)
+			return respondAllowed(req, to)
 		})
 		r.Limit = bucket.Limit{Burst: 10}
 		keys := map[bool]string{}
 		for i := 0; len(keys) < 2; i++ {
-			if place, err := n.Where(fmt.Sprint("own", i)); err == nil && place.Holder == "a" {
+			if place, err := n.Locate(fmt.Sprint("own", i)); err == nil && place.Holder == "a" {
 				keys[len(keys) == 0] = fmt.Sprint("own", i)
 			}
 		}
@@ -256,13 +256,13 @@ func TestRefundInvalidatesOnlyDeniedKeys(t *testing.T) {
 			t.Helper()
 			r.Key, r.Cost = key, cost
 			p := n.peers.View().Table.Partition(ring.Hash(r.Key))
-			asks := []protocol.Ask{{Op: op, Hold: hold, Wait: time.Second, Checks: []protocol.Check{{Partition: p, Request: r}}}}
-			n.Answer(from, asks)
-			if asks[0].Answer.Status != protocol.Decided {
-				t.Fatalf("%+v", asks[0].Answer)
+			reqs := []protocol.Request{{Op: op, Hold: hold, Wait: time.Second, Checks: []protocol.Check{{Partition: p, Request: r}}}}
+			n.Handle(from, reqs)
+			if reqs[0].Response.Status != protocol.Decided {
+				t.Fatalf("%+v", reqs[0].Response)
 			}
 			synctest.Wait()
-			return asks[0].Checks[0].Decision
+			return reqs[0].Checks[0].Decision
 		}
 		hold := uint64(0)
 		for _, key := range keys {

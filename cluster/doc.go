@@ -10,7 +10,7 @@
 //
 //  1. route.go hashes the key to a partition. If this node holds it, the local store decides.
 //     A lease of tokens or a cached denial also avoids the network.
-//  2. forward.go sends a plain check to a healthy holder, in a peer request called an [Ask].
+//  2. forward.go sends a plain check to a healthy holder, in a peer request called a [Request].
 //  3. Sync checks, reservations, multi-limit checks, checks for unhealthy holders and retries enter
 //     runMultiCheck (checkall.go). retry.go has its state machine, and retry_round.go sends them.
 //     If no holder responds, the request's OnLost rule applies (fallback.go).

@@ -70,7 +70,7 @@ func (f *fallback) takeShare(now, lost bucket.Instant, p ring.Partition, req *bu
 		return f.shares.Take(now, lost, members, p, req)
 	}
 	left := int64(0)
-	if f.driver.Outage().IsHalved() && !f.shares.KnowsWindow(req.Key) {
+	if f.driver.Outage().IsEvenSplit() && !f.shares.KnowsWindow(req.Key) {
 		left = f.driver.LastKnownTokens(now, p, req)
 	}
 	return f.shares.TakeWindow(now, lost, members, left, p, req)
@@ -96,11 +96,11 @@ func (mc *multiCheck) chargeOnce(g *group) {
 	if len(shared) == 0 {
 		return
 	}
-	f, m, a := mc.checker.fallback, g.m, g.ask
+	f, m, req := mc.checker.fallback, g.m, g.request
 	m.Abandoned.Add(1)
 	f.guard.Go(func() {
-		<-a.Finished()
-		if a.Err == nil && a.Answer.Status == protocol.Decided && isAllAllowed(a.Checks) {
+		<-req.Finished()
+		if req.Err == nil && req.Response.Status == protocol.Decided && isAllAllowed(req.Checks) {
 			for i := range shared {
 				f.shares.Uncharge(shared[i].Key, shared[i].Cost)
 			}

@@ -71,12 +71,12 @@ func (t slowChargeTransport) Peer(id ring.Member, addr string) protocol.Peer {
 
 type slowChargePeer struct{ protocol.Peer }
 
-func (p slowChargePeer) Ask(a *protocol.Ask) {
-	if a.Op == protocol.OpCharge {
-		time.AfterFunc(chargeDelay, func() { p.Peer.Ask(a) })
+func (p slowChargePeer) Send(req *protocol.Request) {
+	if req.Op == protocol.OpCharge {
+		time.AfterFunc(chargeDelay, func() { p.Peer.Send(req) })
 		return
 	}
-	p.Peer.Ask(a)
+	p.Peer.Send(req)
 }
 
 // loseHolder isolates a holder under excess load, and returns the largest overshoot of any key, in tokens.

@@ -15,7 +15,7 @@ import (
 )
 
 // Under bucket.Share, a node that cannot reach a key's holder admits its share, an equal fraction
-// of the limit. The holder fetches these charges with a peer request (Ask) of type OpCollect.
+// of the limit. The holder fetches these charges with a peer request of type OpCollect.
 
 // After a stall, a holder collects charges only for limits under which bucket.Share may have
 // admitted requests.
@@ -53,7 +53,7 @@ func TestLateTickDelaysOnlyFastLimits(t *testing.T) {
 		if d, err := n.Check(t.Context(), r); err != nil || !d.Allowed || d.Degraded || time.Since(began) > 0 {
 			t.Errorf("local check: %+v, %v after %v, want it allowed immediately", d, err, time.Since(began))
 		}
-		for limit, want := range map[string]protocol.AnswerStatus{"100/m": protocol.Decided, "1000/s": protocol.NotHolder} {
+		for limit, want := range map[string]protocol.ResponseStatus{"100/m": protocol.Decided, "1000/s": protocol.NotHolder} {
 			r.Limit = limitOf(t, limit)
 			if got := serveTake(n, &r); got != want {
 				t.Errorf("forwarded check under %s: status %v, want %v", limit, got, want)
@@ -83,10 +83,10 @@ func TestAlwaysLateHolderKeepsDeciding(t *testing.T) {
 }
 
 // serveTake has n serve r for a peer.
-func serveTake(n *Node, r *bucket.Request) protocol.AnswerStatus {
-	asks := []protocol.Ask{{Op: protocol.OpTake, Checks: []protocol.Check{{Partition: n.peers.View().Table.Partition(ring.Hash(r.Key)), Request: *r}}}}
-	n.Answer("b", asks)
-	return asks[0].Answer.Status
+func serveTake(n *Node, r *bucket.Request) protocol.ResponseStatus {
+	reqs := []protocol.Request{{Op: protocol.OpTake, Checks: []protocol.Check{{Partition: n.peers.View().Table.Partition(ring.Hash(r.Key)), Request: *r}}}}
+	n.Handle("b", reqs)
+	return reqs[0].Response.Status
 }
 
 // newTickedHolder returns a node that has just ticked, a request for a key that it holds, and the
@@ -94,11 +94,11 @@ func serveTake(n *Node, r *bucket.Request) protocol.AnswerStatus {
 func newTickedHolder(t *testing.T) (*Node, bucket.Request, *atomic.Int64) {
 	t.Helper()
 	collects := new(atomic.Int64)
-	n, _, r := scriptedNode(t, func(_ ring.Member, a *protocol.Ask) error {
-		if a.Op == protocol.OpCollect {
+	n, _, r := scriptedNode(t, func(_ ring.Member, req *protocol.Request) error {
+		if req.Op == protocol.OpCollect {
 			collects.Add(1)
 		}
-		a.Answer = protocol.Answer{Status: protocol.Decided}
+		req.Response = protocol.Response{Status: protocol.Decided}
 		return nil
 	})
 	hasAnnounced := true

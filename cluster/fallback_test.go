@@ -110,7 +110,7 @@ func TestIsolatingHolderAndHeirGrantsSecondBurst(t *testing.T) {
 		var lost, kept string
 		for i := 0; lost == "" || kept == ""; i++ {
 			key := fmt.Sprint("key ", i)
-			at, err := c.Node("n04").Where(key)
+			at, err := c.Node("n04").Locate(key)
 			if err != nil {
 				t.Fatal(err)
 			}

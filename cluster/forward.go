@@ -35,9 +35,9 @@ func (c *checker) forwardCheck(
 	if !k.to.IsHealthyPeer() {
 		return storeOnlyDecision(d)(c.runMultiCheck(ctx, c.newMultiCheck([]bucket.Request{*req}, budget), expired))
 	}
-	c.prepareAsk(ctx, &k, req, budget)
-	k.to.Conn.Ask(k.ask)
-	if k.isFinished, err = awaitAskOrLate(ctx, k.ask); err != nil {
+	c.prepareRequest(ctx, &k, req, budget)
+	k.to.Conn.Send(k.request)
+	if k.isFinished, err = awaitRequestOrLate(ctx, k.request); err != nil {
 		return c.onCanceled(&k, err)
 	}
 	if c.readDecision(&k, req, d) {
@@ -55,26 +55,26 @@ func storeOnlyDecision(d *bucket.Decision) func(bucket.Decisions, error) error {
 	}
 }
 
-// A forwardedCheck is a check's first peer request (Ask), to a healthy holder. It rarely needs a retry.
+// A forwardedCheck is a check's first peer request, to a healthy holder. It rarely needs a retry.
 type forwardedCheck struct {
 	hash       uint64 // of the key
 	part       ring.Partition
 	expired    *denials.Denial // from decideFromLeaseOrCache; may be nil
 	to         *peers.Member
-	ask        *protocol.Ask
+	request    *protocol.Request
 	sent       bucket.Instant
-	isFinished bool                                     // the Ask is done, not just late
-	onEnd      func(s protocol.AnswerStatus, err error) // from Config.Trace; may be nil
+	isFinished bool                                       // the Request is done, not just late
+	onEnd      func(s protocol.ResponseStatus, err error) // from Config.Trace; may be nil
 }
 
-func (c *checker) prepareAsk(ctx context.Context, k *forwardedCheck, req *bucket.Request, budget *retryBudget) {
-	k.ask = c.forwarder.newTake(k.sent, budget)
-	k.ask.Checks = append(k.ask.Checks, protocol.Check{})
-	k.ask.Checks[0].Partition, k.ask.Checks[0].Request = k.part, *req
-	k.onEnd = c.forwarder.traceAsk(ctx, k.ask, k.to)
+func (c *checker) prepareRequest(ctx context.Context, k *forwardedCheck, req *bucket.Request, budget *retryBudget) {
+	k.request = c.forwarder.newTake(k.sent, budget)
+	k.request.Checks = append(k.request.Checks, protocol.Check{})
+	k.request.Checks[0].Partition, k.request.Checks[0].Request = k.part, *req
+	k.onEnd = c.forwarder.traceRequest(ctx, k.request, k.to)
 }
 
-// onCanceled ends k with its context's error. The transport still owns the Ask.
+// onCanceled ends k with its context's error. The transport still owns the Request.
 func (c *checker) onCanceled(k *forwardedCheck, err error) error {
 	if k.onEnd != nil {
 		k.onEnd(protocol.Decided, err)
@@ -84,22 +84,22 @@ func (c *checker) onCanceled(k *forwardedCheck, err error) error {
 }
 
 // readDecision reports whether k's response is a final decision. A denial with a Ticket is not,
-// because refunds may reverse it. It writes a final decision to d, releases the Ask, and records
+// because refunds may reverse it. It writes a final decision to d, releases the Request, and records
 // the decision for leases and cached denials.
 func (c *checker) readDecision(k *forwardedCheck, req *bucket.Request, d *bucket.Decision) bool {
-	a := k.ask
-	if !k.isFinished || a.Err != nil || a.Answer.Status != protocol.Decided || a.Answer.Ticket != 0 && !a.Checks[0].Decision.Allowed {
+	request := k.request
+	if !k.isFinished || request.Err != nil || request.Response.Status != protocol.Decided || request.Response.Ticket != 0 && !request.Checks[0].Decision.Allowed {
 		return false
 	}
 	if k.onEnd != nil {
 		k.onEnd(protocol.Decided, nil)
 	}
 	k.to.OnResponse()
-	*d = a.Checks[0].Decision
-	d.Node = string(a.Answer.Holder)
+	*d = request.Checks[0].Decision
+	d.Node = string(request.Response.Holder)
 	c.counts.forwarded.Add(d.Allowed)
-	next := c.denials.FromResponse(k.sent, k.part, req, d, &a.Answer)
-	c.peers.ReleaseAsk(a)
+	next := c.denials.FromResponse(k.sent, k.part, req, d, &request.Response)
+	c.peers.ReleaseRequest(request)
 	c.fallback.blocks.OnDecision(k.sent, req, d)
 	c.recordDemand(k.sent, k.hash, k.part, req, d)
 	if k.expired != nil || next != nil {
@@ -112,7 +112,7 @@ func (c *checker) readDecision(k *forwardedCheck, req *bucket.Request, d *bucket
 func (c *checker) retryForward(ctx context.Context, k *forwardedCheck, req *bucket.Request, budget *retryBudget, d *bucket.Decision) error {
 	mc := c.newMultiCheck([]bucket.Request{*req}, budget)
 	mc.groups = append(mc.groups, group{
-		m: k.to, reqs: []int{0}, state: stateSent, isSilent: !k.isFinished, ask: k.ask, sent: k.sent,
+		m: k.to, reqs: []int{0}, state: stateSent, isSilent: !k.isFinished, request: k.request, sent: k.sent,
 		isFinished: k.isFinished, onEnd: k.onEnd,
 	})
 	if !k.isFinished {
@@ -122,17 +122,17 @@ func (c *checker) retryForward(ctx context.Context, k *forwardedCheck, req *buck
 	return storeOnlyDecision(d)(c.runMultiCheck(ctx, mc, k.expired))
 }
 
-// newTake returns an OpTake whose overall timeout (Patience) outlasts the budget, so that this node
+// newTake returns an OpTake whose overall timeout (Timeout) outlasts the budget, so that this node
 // learns the outcome even after the caller gives up.
-func (f *forwarder) newTake(now bucket.Instant, budget *retryBudget) *protocol.Ask {
-	q := f.peers.NewAsk(protocol.OpTake)
+func (f *forwarder) newTake(now bucket.Instant, budget *retryBudget) *protocol.Request {
+	q := f.peers.NewRequest(protocol.OpTake)
 	f.setWaits(q, now, budget)
-	q.Patience = f.self.config.HolderWait
+	q.Timeout = f.self.config.HolderWait
 	return q
 }
 
-// awaitAsk waits until q is done. After ctx's error, the transport still owns q.
-func awaitAsk(ctx context.Context, q *protocol.Ask) error {
+// awaitRequest waits until q is done. After ctx's error, the transport still owns q.
+func awaitRequest(ctx context.Context, q *protocol.Request) error {
 	end := ctx.Done()
 	if end == nil { // a receive costs half as much as a select
 		<-q.Finished()
@@ -146,9 +146,9 @@ func awaitAsk(ctx context.Context, q *protocol.Ask) error {
 	}
 }
 
-// awaitAskOrLate is awaitAsk, but also returns when q is late. The transport owns q until it is
+// awaitRequestOrLate is awaitRequest, but also returns when q is late. The transport owns q until it is
 // finished.
-func awaitAskOrLate(ctx context.Context, q *protocol.Ask) (finished bool, err error) {
+func awaitRequestOrLate(ctx context.Context, q *protocol.Request) (finished bool, err error) {
 	select {
 	case <-q.Finished():
 		return true, nil
@@ -168,16 +168,16 @@ type Hop struct {
 	Partition ring.Partition // the partition of the first request
 }
 
-func (f *forwarder) traceAsk(ctx context.Context, q *protocol.Ask, m *peers.Member) func(s protocol.AnswerStatus, err error) {
+func (f *forwarder) traceRequest(ctx context.Context, q *protocol.Request, m *peers.Member) func(s protocol.ResponseStatus, err error) {
 	if f.self.config.Trace == nil || len(q.Checks) == 0 {
 		return nil
 	}
 	return f.self.config.Trace(ctx, Hop{Peer: m.ID, Number: int(q.Hop), Op: q.Op, Checks: len(q.Checks), Partition: q.Checks[0].Partition})
 }
 
-func traceResult(a *protocol.Ask, err error) (protocol.AnswerStatus, error) {
+func traceResult(req *protocol.Request, err error) (protocol.ResponseStatus, error) {
 	if err != nil {
 		return protocol.Decided, err
 	}
-	return a.Answer.Status, a.Err
+	return req.Response.Status, req.Err
 }

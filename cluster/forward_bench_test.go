@@ -12,7 +12,7 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// An Ask is a forwarded request, which Node.Answer serves. Core.Lacks reports whether a node still
+// A Request is a forwarded request, which Node.Handle serves. Core.LacksPartitions reports whether a node still
 // waits for partitions.
 
 // benchForwarding returns a node and keys of three holders. A second node serves the remote ones on
@@ -21,13 +21,13 @@ func benchForwarding(b *testing.B, each int) (*Node, map[ring.Member][]string) {
 	b.Helper()
 	node, _ := benchNode(b, 1, "a", "b", "c")
 	other, _ := benchNode(b, 1, "a")
-	for driver.Read(other.driver, (*core.Core).Lacks) { // takes a few rounds
+	for driver.Read(other.driver, (*core.Core).LacksPartitions) { // takes a few rounds
 		other.driver.Step((*core.Core).Tick)
 	}
-	node.self.config.Transport.(*fakeTransport).respond = func(_ ring.Member, a *protocol.Ask) error {
-		asks := [1]protocol.Ask{*a}
-		other.Answer("a", asks[:])
-		a.Answer = asks[0].Answer
+	node.self.config.Transport.(*fakeTransport).respond = func(_ ring.Member, req *protocol.Request) error {
+		reqs := [1]protocol.Request{*req}
+		other.Handle("a", reqs[:])
+		req.Response = reqs[0].Response
 		return nil
 	}
 	v, keys := node.peers.View(), map[ring.Member][]string{}

@@ -31,7 +31,7 @@ var errLocalHolder = errors.New("this node is the holder")
 // unless q is not idempotent and may have been executed.
 //
 // It returns errLocalHolder, a Transport error, or ctx's error, after which the transport still owns q.
-func (f *forwarder) forwardToHolder(ctx context.Context, q *protocol.Ask, p ring.Partition, budget *retryBudget) error {
+func (f *forwarder) forwardToHolder(ctx context.Context, q *protocol.Request, p ring.Partition, budget *retryBudget) error {
 	f.driver.Wake() // the response may bring a lease, which ticks renew
 	var previous ring.Member
 	for q.Hop = 0; ; {
@@ -50,7 +50,7 @@ func (f *forwarder) forwardToHolder(ctx context.Context, q *protocol.Ask, p ring
 			}
 			switch reply := f.peers.Classify(m, q); reply {
 			case peers.Decided, peers.Rejected:
-				return protocol.AnswerError(q)
+				return protocol.ResponseError(q)
 			case peers.NotHolder:
 				isRedirected := f.onNotHolder(m.ID, q, previous)
 				previous = m.ID
@@ -72,7 +72,7 @@ func (f *forwarder) forwardToHolder(ctx context.Context, q *protocol.Ask, p ring
 	}
 }
 
-// noHolderError returns the error for an exhausted retry budget. err is the last Ask's, or nil.
+// noHolderError returns the error for an exhausted retry budget. err is the last Request's, or nil.
 func noHolderError(ctx context.Context, p ring.Partition, err error) error {
 	switch {
 	case ctx.Err() != nil:
@@ -83,7 +83,7 @@ func noHolderError(ctx context.Context, p ring.Partition, err error) error {
 	return fmt.Errorf("%w: partition %d has no holder yet", protocol.ErrPeerLost, p)
 }
 
-func (f *forwarder) mayResend(q *protocol.Ask, m *peers.Member, budget *retryBudget, reply peers.Reply) bool {
+func (f *forwarder) mayResend(q *protocol.Request, m *peers.Member, budget *retryBudget, reply peers.Reply) bool {
 	switch {
 	case reply == peers.Malformed:
 		return false
@@ -94,13 +94,13 @@ func (f *forwarder) mayResend(q *protocol.Ask, m *peers.Member, budget *retryBud
 	return (q.Unsent || isIdempotent(q)) && (budget.waitsForSilent || f.hasJustClosed(m, q.Err))
 }
 
-func (f *forwarder) forwardToMember(ctx context.Context, q *protocol.Ask, m *peers.Member, budget *retryBudget) error {
+func (f *forwarder) forwardToMember(ctx context.Context, q *protocol.Request, m *peers.Member, budget *retryBudget) error {
 	sent := f.self.now()
 	f.setWaits(q, sent, budget)
-	q.Answer, q.Unsent = protocol.Answer{}, false
-	onEnd := f.traceAsk(ctx, q, m)
-	m.Conn.Ask(q)
-	err := awaitAsk(ctx, q)
+	q.Response, q.Unsent = protocol.Response{}, false
+	onEnd := f.traceRequest(ctx, q, m)
+	m.Conn.Send(q)
+	err := awaitRequest(ctx, q)
 	if onEnd != nil {
 		onEnd(traceResult(q, err))
 	}
@@ -112,24 +112,24 @@ func (f *forwarder) forwardToMember(ctx context.Context, q *protocol.Ask, m *pee
 }
 
 // recordHealth does not count a member as lost if it is only slow with sync work.
-func (f *forwarder) recordHealth(m *peers.Member, q *protocol.Ask, sent bucket.Instant) {
+func (f *forwarder) recordHealth(m *peers.Member, q *protocol.Request, sent bucket.Instant) {
 	isSync := q.Op == protocol.OpSettle || q.Checks[0].Request.Durability == bucket.Sync
-	isLoaded := errors.Is(q.Err, protocol.ErrPeerBusy) || errors.Is(q.Err, protocol.ErrPeerSilent) && peers.IsSlow(f.self.now().Sub(sent), q.Most)
+	isLoaded := errors.Is(q.Err, protocol.ErrPeerBusy) || errors.Is(q.Err, protocol.ErrPeerSilent) && peers.IsSlow(f.self.now().Sub(sent), q.MaxWait)
 	if !isSync || !isLoaded {
 		f.peers.RecordHealth(m, q)
 	}
 }
 
-// awaitSlowAsk is peers.AwaitLate for an Ask that may wait for m's heir or disk.
-func (f *forwarder) awaitSlowAsk(ctx context.Context, m *peers.Member, q *protocol.Ask, sent bucket.Instant, isWanted func() bool) bool {
+// awaitSlowRequest is peers.AwaitLate for a Request that may wait for m's heir or disk.
+func (f *forwarder) awaitSlowRequest(ctx context.Context, m *peers.Member, q *protocol.Request, sent bucket.Instant, isWanted func() bool) bool {
 	return peers.AwaitLate(ctx.Done(), q, func() {
-		if !peers.IsSlow(f.self.now().Sub(sent), q.Most) {
+		if !peers.IsSlow(f.self.now().Sub(sent), q.MaxWait) {
 			f.peers.OnError(m, protocol.ErrPeerSilent)
 		}
 	}, isWanted)
 }
 
-func isIdempotent(q *protocol.Ask) bool {
+func isIdempotent(q *protocol.Request) bool {
 	for i := range q.Checks {
 		if r := &q.Checks[i].Request; r.ID == "" && r.Cost != 0 {
 			return false
@@ -152,18 +152,18 @@ func (f *forwarder) isReplaced(p ring.Partition, m *peers.Member) bool {
 
 // onNotHolder updates the routes from a NotHolder response, and reports whether an immediate retry
 // is useful. previous is the member that was tried before from, or "".
-func (f *forwarder) onNotHolder(from ring.Member, q *protocol.Ask, previous ring.Member) (isRedirected bool) {
+func (f *forwarder) onNotHolder(from ring.Member, q *protocol.Request, previous ring.Member) (isRedirected bool) {
 	p := q.Checks[0].Partition
 	if slices.ContainsFunc(q.Checks, func(c protocol.Check) bool { return c.Partition != p }) {
 		return true // the response does not say which partition, so each is retried separately
 	}
 	f.driver.Step(func(c *core.Core, now bucket.Instant) {
-		c.Learn(p, q.Answer.Holder, q.Answer.Term)
-		isLoop := previous != "" && previous != from && q.Answer.Holder == previous // the two name each other
+		c.RecordRedirect(p, q.Response.Holder, q.Response.Term)
+		isLoop := previous != "" && previous != from && q.Response.Holder == previous // the two name each other
 		if isLoop {
-			c.Unlearn(p)
+			c.ClearRedirect(p)
 		}
-		if next, _ := c.Route(p); isLoop || next == from || q.Answer.Holder == "" {
+		if next, _ := c.Route(p); isLoop || next == from || q.Response.Holder == "" {
 			core.RouteAround(c, now, p, from)
 		}
 	})
@@ -171,7 +171,7 @@ func (f *forwarder) onNotHolder(from ring.Member, q *protocol.Ask, previous ring
 	return next != from && next != previous && next != ""
 }
 
-func (f *forwarder) onExit(m ring.Member, q *protocol.Ask) {
+func (f *forwarder) onExit(m ring.Member, q *protocol.Request) {
 	f.driver.Step(func(c *core.Core, _ bucket.Instant) {
 		for i := range q.Checks {
 			c.Lost(q.Checks[i].Partition, m)

@@ -10,7 +10,7 @@ import (
 	"github.com/noriahq/noria/cluster/protocol"
 )
 
-// Classify reduces the response or error of a peer request (Ask) to one outcome.
+// Classify reduces the response or error of a peer request to one outcome.
 
 // An error outweighs the status. A member is gone only if it refuses connections, or closes them when it leaves.
 func TestClassifyReply(t *testing.T) {
@@ -20,21 +20,21 @@ func TestClassifyReply(t *testing.T) {
 		draining.Draining = true
 		for i, tt := range []struct {
 			from     *peers.Member
-			status   protocol.AnswerStatus
+			status   protocol.ResponseStatus
 			err      error
 			expected peers.Reply
 		}{
 			{draining, protocol.Decided, nil, peers.Decided},
 			{staying, protocol.NotHolder, nil, peers.NotHolder},
 			{staying, protocol.Invalid, nil, peers.Rejected},
-			{staying, protocol.Decided, protocol.ErrAskInvalid, peers.Malformed},
+			{staying, protocol.Decided, protocol.ErrInvalidRequest, peers.Malformed},
 			{staying, protocol.NotHolder, protocol.ErrPeerLost, peers.NoResponse},
 			{draining, protocol.Decided, protocol.ErrPeerSilent, peers.NoResponse},
 			{draining, protocol.Decided, protocol.ErrPeerLost, peers.Gone},
 			{departed, protocol.Decided, protocol.ErrPeerLost, peers.Gone},
 			{staying, protocol.Decided, errors.Join(protocol.ErrPeerLost, syscall.ECONNREFUSED), peers.Gone},
 		} {
-			if got := n.peers.Classify(tt.from, &protocol.Ask{Answer: protocol.Answer{Status: tt.status}, Err: tt.err}); got != tt.expected {
+			if got := n.peers.Classify(tt.from, &protocol.Request{Response: protocol.Response{Status: tt.status}, Err: tt.err}); got != tt.expected {
 				t.Errorf("case %d: reply %d, expected %d", i, got, tt.expected)
 			}
 		}

@@ -19,16 +19,16 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// A take (OpTake) is a forwarded charge, and its hold ID lets OpRefund roll it back. OpTell carries
+// A take (OpTake) is a forwarded charge, and its hold ID lets OpRefund roll it back. OpCoreMessage carries
 // the ownership protocol of package core: a Claim, numbered by Round, requests partitions, and a
-// Reply lists what is known of them (Places) and the accepted handoffs (Taken).
+// Reply lists what is known of them (Partitions) and the accepted handoffs (Taken).
 
-// A fakeTransport serves peer requests (Asks) from a test function.
+// A fakeTransport serves peer requests from a test function.
 type fakeTransport struct {
-	respond    func(to ring.Member, a *protocol.Ask) error
-	onTell     func(a *protocol.Ask) // optional
-	mu         sync.Mutex
-	recipients []ring.Member // guarded by mu
+	respond       func(to ring.Member, req *protocol.Request) error
+	onCoreMessage func(req *protocol.Request) // optional
+	mu            sync.Mutex
+	recipients    []ring.Member // guarded by mu
 }
 
 func (s *fakeTransport) Listen() (string, error) { return "127.0.0.1:1", nil }
@@ -38,7 +38,7 @@ func (s *fakeTransport) Serve(ctx context.Context, _ protocol.Hello, _ protocol.
 	return nil
 }
 
-func (s *fakeTransport) Greet(context.Context, string) (protocol.Hello, error) {
+func (s *fakeTransport) Handshake(context.Context, string) (protocol.Hello, error) {
 	return protocol.Hello{}, protocol.ErrPeerLost
 }
 func (s *fakeTransport) Close() error                                { return nil }
@@ -49,8 +49,8 @@ type fakePeer struct {
 	id ring.Member
 }
 
-func (p *fakePeer) Back()  {}
-func (p *fakePeer) Close() {}
+func (p *fakePeer) ResetBackoff() {}
+func (p *fakePeer) Close()        {}
 
 func (s *fakeTransport) requestCount() int {
 	s.mu.Lock()
@@ -58,22 +58,22 @@ func (s *fakeTransport) requestCount() int {
 	return len(s.recipients)
 }
 
-func (p *fakePeer) Ask(a *protocol.Ask) {
-	if a.Op == protocol.OpTell {
-		if p.onTell != nil {
-			p.onTell(a)
+func (p *fakePeer) Send(req *protocol.Request) {
+	if req.Op == protocol.OpCoreMessage {
+		if p.onCoreMessage != nil {
+			p.onCoreMessage(req)
 		}
-		a.Done(ackCoreMessage(a))
+		req.Done(ackCoreMessage(req))
 		return
 	}
 	p.mu.Lock()
 	p.recipients = append(p.recipients, p.id)
 	p.mu.Unlock()
-	a.Done(p.respond(p.id, a))
+	req.Done(p.respond(p.id, req))
 }
 
 // scriptedNode returns node a of members a to e, and a request that it routes to b.
-func scriptedNode(t *testing.T, respond func(to ring.Member, a *protocol.Ask) error) (*Node, *fakeTransport, bucket.Request) {
+func scriptedNode(t *testing.T, respond func(to ring.Member, req *protocol.Request) error) (*Node, *fakeTransport, bucket.Request) {
 	t.Helper()
 	s := &fakeTransport{respond: respond}
 	n, err := New(Config{Name: "a", Transport: s, MoveRate: 1 << 30, Ring: ring.Params{Partitions: 1024}})
@@ -97,7 +97,7 @@ func scriptedNode(t *testing.T, respond func(to ring.Member, a *protocol.Ask) er
 	r := bucket.Request{Limit: l, Cost: 1, OnLost: bucket.Deny}
 	for i := 0; ; i++ {
 		r.Key = fmt.Sprintf("key/%d", i)
-		if place, err := n.Where(r.Key); err == nil && place.Holder == "b" {
+		if place, err := n.Locate(r.Key); err == nil && place.Holder == "b" {
 			return n, s, r
 		}
 	}
@@ -120,19 +120,19 @@ func limitOf(t testing.TB, s string) bucket.Limit {
 }
 
 // ackCoreMessage responds as an empty member that accepts all handoffs.
-func ackCoreMessage(a *protocol.Ask) error {
-	msg, err := new(core.Decoder).ReadMessage(a.Body)
+func ackCoreMessage(req *protocol.Request) error {
+	msg, err := new(core.Decoder).ReadMessage(req.Body)
 	if err != nil {
 		return err
 	}
 	r := core.Reply{Known: true}
 	for _, p := range msg.Wanted {
-		r.Places = append(r.Places, core.Place{Partition: p})
+		r.Partitions = append(r.Partitions, core.PartitionInfo{Partition: p})
 	}
 	for i := range msg.Parts {
 		r.Taken = append(r.Taken, msg.Parts[i].Partition)
 	}
-	a.Answer = protocol.Answer{Status: protocol.Decided, Body: r.Append(nil)}
+	req.Response = protocol.Response{Status: protocol.Decided, Body: r.Append(nil)}
 	return nil
 }
 
@@ -159,7 +159,7 @@ func claimAll(t testing.TB, n *Node) {
 					msg.Wanted = append(msg.Wanted, p)
 				}
 			}
-			n.driver.Step(func(c *core.Core, now bucket.Instant) { c.Tell(now, id, msg) })
+			n.driver.Step(func(c *core.Core, now bucket.Instant) { c.Receive(now, id, msg) })
 		}
 		n.guard.Wait()
 		if held() <= table.Count(self) {
@@ -169,10 +169,10 @@ func claimAll(t testing.TB, n *Node) {
 	t.Fatalf("%d partitions are still here, want %d: is MoveRate too low?", held(), table.Count(self))
 }
 
-func respondAllowed(a *protocol.Ask, by ring.Member) error {
-	a.Answer = protocol.Answer{Status: protocol.Decided, Holder: by, Term: 3}
-	for i := range a.Checks {
-		a.Checks[i].Decision = bucket.Decision{Allowed: true, Remaining: 5}
+func respondAllowed(req *protocol.Request, by ring.Member) error {
+	req.Response = protocol.Response{Status: protocol.Decided, Holder: by, Term: 3}
+	for i := range req.Checks {
+		req.Checks[i].Decision = bucket.Decision{Allowed: true, Remaining: 5}
 	}
 	return nil
 }
@@ -183,25 +183,25 @@ func TestRedirects(t *testing.T) {
 		next := map[ring.Member]ring.Member{"b": "c", "c": "d", "d": "e", "e": "b"}
 		for _, tt := range []struct {
 			holder   ring.Member
-			asks     int
+			requests int
 			degraded bool
 		}{
 			{"b", 1, false}, {"c", 2, false}, {"d", 3, false}, {"e", 4, false}, {"nobody", 3, true},
 		} {
-			n, s, r := scriptedNode(t, func(to ring.Member, a *protocol.Ask) error {
-				if a.Hop > maxRedirects {
-					t.Errorf("hop %d, want at most %d", a.Hop, maxRedirects)
+			n, s, r := scriptedNode(t, func(to ring.Member, req *protocol.Request) error {
+				if req.Hop > maxRedirects {
+					t.Errorf("hop %d, want at most %d", req.Hop, maxRedirects)
 				}
 				if to == tt.holder {
-					return respondAllowed(a, to)
+					return respondAllowed(req, to)
 				}
-				a.Answer = protocol.Answer{Status: protocol.NotHolder, Holder: next[to], Term: 9}
+				req.Response = protocol.Response{Status: protocol.NotHolder, Holder: next[to], Term: 9}
 				return nil
 			})
 			d, err := n.Check(context.Background(), r)
-			if err != nil || d.Degraded != tt.degraded || len(s.recipients) < tt.asks || !d.Degraded && len(s.recipients) > tt.asks {
+			if err != nil || d.Degraded != tt.degraded || len(s.recipients) < tt.requests || !d.Degraded && len(s.recipients) > tt.requests {
 				t.Errorf("holder %s: Check = %+v, %v after contacting %v, want degraded %v after %d requests",
-					tt.holder, d, err, s.recipients, tt.degraded, tt.asks)
+					tt.holder, d, err, s.recipients, tt.degraded, tt.requests)
 			}
 			if !tt.degraded && d.Node != string(tt.holder) {
 				t.Errorf("Check decided by %s, want %s", d.Node, tt.holder)
@@ -213,23 +213,23 @@ func TestRedirects(t *testing.T) {
 func TestRedirectLoopFallsBackToRingTarget(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		next := map[ring.Member]ring.Member{"c": "d", "d": "c"}
-		n, s, r := scriptedNode(t, func(to ring.Member, a *protocol.Ask) error {
+		n, s, r := scriptedNode(t, func(to ring.Member, req *protocol.Request) error {
 			if to == "b" {
-				return respondAllowed(a, to)
+				return respondAllowed(req, to)
 			}
-			a.Answer = protocol.Answer{Status: protocol.NotHolder, Holder: next[to], Term: 9}
+			req.Response = protocol.Response{Status: protocol.NotHolder, Holder: next[to], Term: 9}
 			return nil
 		})
-		place, err := n.Where(r.Key)
+		place, err := n.Locate(r.Key)
 		if err != nil {
 			t.Fatal(err)
 		}
-		n.driver.Step(func(c *core.Core, _ bucket.Instant) { c.Learn(place.Partition, "c", 9) })
+		n.driver.Step(func(c *core.Core, _ bucket.Instant) { c.RecordRedirect(place.Partition, "c", 9) })
 		d, err := n.Check(context.Background(), r)
 		if want := []ring.Member{"c", "d", "b"}; err != nil || d.Degraded || !slices.Equal(s.recipients, want) {
 			t.Errorf("Check = %+v, %v after contacting %v, want a response after contacting %v", d, err, s.recipients, want)
 		}
-		if place, err = n.Where(r.Key); err != nil || place.Holder != "b" {
+		if place, err = n.Locate(r.Key); err != nil || place.Holder != "b" {
 			t.Errorf("Where = %+v, %v, want holder b", place, err)
 		}
 	})
@@ -238,8 +238,8 @@ func TestRedirectLoopFallsBackToRingTarget(t *testing.T) {
 func TestUselessRedirectsTimeOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for _, hint := range []ring.Member{"a", "b", "", "stranger"} {
-			n, s, r := scriptedNode(t, func(_ ring.Member, a *protocol.Ask) error {
-				a.Answer = protocol.Answer{Status: protocol.NotHolder, Holder: hint}
+			n, s, r := scriptedNode(t, func(_ ring.Member, req *protocol.Request) error {
+				req.Response = protocol.Response{Status: protocol.NotHolder, Holder: hint}
 				return nil
 			})
 			d, err := n.Check(context.Background(), r)
@@ -255,15 +255,15 @@ func TestResentTakesAreRefunded(t *testing.T) {
 	for _, isUnsent := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
 			var holds, refunded []uint64
-			n, _, r := scriptedNode(t, func(to ring.Member, a *protocol.Ask) error {
-				if a.Op == protocol.OpRefund {
-					refunded = append(refunded, a.Hold)
-					return respondAllowed(a, to)
+			n, _, r := scriptedNode(t, func(to ring.Member, req *protocol.Request) error {
+				if req.Op == protocol.OpRefund {
+					refunded = append(refunded, req.Hold)
+					return respondAllowed(req, to)
 				}
-				if holds = append(holds, a.Hold); len(holds) == 4 {
-					return respondAllowed(a, to)
+				if holds = append(holds, req.Hold); len(holds) == 4 {
+					return respondAllowed(req, to)
 				}
-				a.Unsent = isUnsent
+				req.Unsent = isUnsent
 				return protocol.ErrPeerLost
 			})
 			if d, err := n.Check(context.Background(), r); err != nil || !d.Allowed || d.Degraded {
@@ -283,11 +283,11 @@ func TestResentTakesAreRefunded(t *testing.T) {
 
 func TestInvalidRequestIsNotRetried(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n, s, r := scriptedNode(t, func(_ ring.Member, a *protocol.Ask) error {
-			a.Answer = protocol.Answer{Status: protocol.Invalid, Reason: "the moon is full"}
+		n, s, r := scriptedNode(t, func(_ ring.Member, req *protocol.Request) error {
+			req.Response = protocol.Response{Status: protocol.Invalid, Reason: "the moon is full"}
 			return nil
 		})
-		if d, err := n.Check(context.Background(), r); !errors.Is(err, protocol.ErrAskInvalid) || len(s.recipients) != 1 {
+		if d, err := n.Check(context.Background(), r); !errors.Is(err, protocol.ErrInvalidRequest) || len(s.recipients) != 1 {
 			t.Errorf("Check = %+v, %v after %d requests, want ErrAskInvalid after one", d, err, len(s.recipients))
 		}
 	})
@@ -299,9 +299,9 @@ func TestMalformedPeerRequestsAreRejected(t *testing.T) {
 		good := protocol.Check{Request: r}
 		far := protocol.Check{Partition: 16384, Request: r}
 		for _, checks := range [][]protocol.Check{nil, {far}, {good, far}, make([]protocol.Check, protocol.MaxChecks+1)} {
-			asks := []protocol.Ask{{Op: protocol.OpTake, Checks: checks}}
-			n.Answer("b", asks)
-			if got := asks[0].Answer; got.Status != protocol.Invalid || got.Reason == "" {
+			reqs := []protocol.Request{{Op: protocol.OpTake, Checks: checks}}
+			n.Handle("b", reqs)
+			if got := reqs[0].Response; got.Status != protocol.Invalid || got.Reason == "" {
 				t.Errorf("response to %d checks = %+v, want Invalid with a reason", len(checks), got)
 			}
 		}
@@ -309,9 +309,9 @@ func TestMalformedPeerRequestsAreRejected(t *testing.T) {
 		for n.peers.View().Table.TargetIndex(mine.Partition) != 0 {
 			mine.Partition++
 		}
-		asks := []protocol.Ask{{Op: 99, Checks: []protocol.Check{mine}}}
-		n.Answer("b", asks)
-		if got := asks[0].Answer; got.Status != protocol.Invalid {
+		requests := []protocol.Request{{Op: 99, Checks: []protocol.Check{mine}}}
+		n.Handle("b", requests)
+		if got := requests[0].Response; got.Status != protocol.Invalid {
 			t.Errorf("response to operation 99 = %+v, want Invalid", got)
 		}
 	})
@@ -325,10 +325,10 @@ func TestRefundBeforeTake(t *testing.T) {
 		for n.peers.View().Table.TargetIndex(c.Partition) != 0 {
 			c.Partition++
 		}
-		do := func(op protocol.Op, hold uint64) protocol.AnswerStatus {
-			asks := []protocol.Ask{{Op: op, Hold: hold, Checks: []protocol.Check{c}}}
-			n.Answer("b", asks)
-			return asks[0].Answer.Status
+		do := func(op protocol.Op, hold uint64) protocol.ResponseStatus {
+			reqs := []protocol.Request{{Op: op, Hold: hold, Checks: []protocol.Check{c}}}
+			n.Handle("b", reqs)
+			return reqs[0].Response.Status
 		}
 		level := func() int64 {
 			peek := c.Request
@@ -358,7 +358,7 @@ func TestLocalCheckAllocatesNothing(t *testing.T) {
 		n, _, r := scriptedNode(t, nil)
 		for i := 0; ; i++ {
 			r.Key = fmt.Sprintf("key/%d", i)
-			if place, err := n.Where(r.Key); err == nil && place.Holder == "a" {
+			if place, err := n.Locate(r.Key); err == nil && place.Holder == "a" {
 				break
 			}
 		}
@@ -377,12 +377,12 @@ func TestLocalCheckAllocatesNothing(t *testing.T) {
 func TestChargeRepeatsWithOneID(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		errs, charged := []error{protocol.ErrPeerLost, protocol.ErrPeerLost, protocol.ErrPeerSilent}, map[string]int64{}
-		n, _, r := scriptedNode(t, func(to ring.Member, a *protocol.Ask) (err error) {
-			charged[a.Checks[0].Request.ID] = a.Checks[0].Request.Cost
+		n, _, r := scriptedNode(t, func(to ring.Member, req *protocol.Request) (err error) {
+			charged[req.Checks[0].Request.ID] = req.Checks[0].Request.Cost
 			if len(errs) > 0 {
 				err, errs = errs[0], errs[1:]
 			}
-			a.Answer = protocol.Answer{Status: protocol.Decided, Holder: to}
+			req.Response = protocol.Response{Status: protocol.Decided, Holder: to}
 			return err
 		})
 		r.Cost = 30

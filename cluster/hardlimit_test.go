@@ -50,7 +50,7 @@ func exhaustAtPair(t *testing.T, c *clustertest.Cluster) (limits []lostLimit, pa
 	limits = lostLimits()
 	for i, next := 0, 0; next < len(limits); i++ {
 		key := fmt.Sprint("key", i)
-		at, err := c.Node("a").Where(key)
+		at, err := c.Node("a").Locate(key)
 		must(t, err)
 		if pair == nil && at.Holder != "a" && at.Heir != "a" {
 			pair = []string{string(at.Holder), string(at.Heir)}

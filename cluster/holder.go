@@ -172,7 +172,7 @@ func (h *holder) creditOrDrain(
 		_, d, err = h.store.Drain(now, int(p), r)
 		return d, nil, err
 	}
-	given, d, err := h.store.Give(now, int(p), r)
+	given, d, err := h.store.Credit(now, int(p), r)
 	if err == nil && given != 0 {
 		dropped = h.onCredit(now, p, r.Key)
 	}

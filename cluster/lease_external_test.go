@@ -13,8 +13,8 @@ import (
 	"github.com/noriahq/noria/cluster/lease"
 )
 
-// A renewal reports the leased tokens that the borrower keeps (Rest) and returns (Back). The
-// response has the tokens it may spend (Held), and those set aside for its next renewal (Next).
+// A renewal reports the leased tokens that the borrower keeps (Kept) and returns (Returned). The
+// response has the tokens it may spend (Leased), and those set aside for its next renewal (SetAside).
 
 const externalBorrower = "a borrower without a node"
 
@@ -40,10 +40,10 @@ func TestLendToExternalBorrower(t *testing.T) {
 			{"a", externalBorrower, 0, 140, 0, 0, 0, 840}, // 10 are spent
 			{"b", externalBorrower + "!", 0, 0, 0, 0, 0, 990},
 		} {
-			r.Serial, r.Rest, r.Back, r.Request.Cost = uint64(i+1), step.rest, step.back, step.cost
+			r.Serial, r.Kept, r.Returned, r.Request.Cost = uint64(i+1), step.rest, step.back, step.cost
 			got, err := c.Node(step.node).Lend(context.Background(), step.borrower, r)
 			step.left += time.Since(began).Milliseconds()
-			if err != nil || got.Held != step.held || got.Next != step.next || got.Level != step.left || got.Holder != "b" {
+			if err != nil || got.Leased != step.held || got.SetAside != step.next || got.Level != step.left || got.Holder != "b" {
 				t.Errorf("step %d: %+v, %v, want %d held, %d set aside and %d left at b", i+1, got, err, step.held, step.next, step.left)
 			}
 			time.Sleep(50 * time.Millisecond)
@@ -65,8 +65,8 @@ func TestLendRejectsInvalidRenewals(t *testing.T) {
 			"a short name":     {"a", func(*lease.Renewal) {}, bucket.ErrID},
 			"a long name":      {strings.Repeat("x", 65), func(*lease.Renewal) {}, bucket.ErrID},
 			"a name in bytes":  {strings.Repeat("\xff", 20), func(*lease.Renewal) {}, bucket.ErrID},
-			"less than none":   {externalBorrower, func(r *lease.Renewal) { r.Rest = -1 }, bucket.ErrCost},
-			"less than back":   {externalBorrower, func(r *lease.Renewal) { r.Back = -1 }, bucket.ErrCost},
+			"less than none":   {externalBorrower, func(r *lease.Renewal) { r.Kept = -1 }, bucket.ErrCost},
+			"less than back":   {externalBorrower, func(r *lease.Renewal) { r.Returned = -1 }, bucket.ErrCost},
 			"no time":          {externalBorrower, func(r *lease.Renewal) { r.Lease = -1 }, bucket.ErrCost},
 			"a request's id":   {externalBorrower, func(r *lease.Renewal) { r.Request.ID = "x" }, bucket.ErrID},
 			"a replica":        {externalBorrower, func(r *lease.Renewal) { r.Request.Durability = bucket.Sync }, bucket.ErrID},

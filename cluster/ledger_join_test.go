@@ -51,17 +51,17 @@ func (t tappedTransport) Peer(id ring.Member, addr string) protocol.Peer {
 	return tappedPeer{t.Transport.Peer(id, addr), t.tap, id}
 }
 
-func (p tappedPeer) Ask(a *protocol.Ask) {
-	if a.Op == protocol.OpLedger {
+func (p tappedPeer) Send(req *protocol.Request) {
+	if req.Op == protocol.OpLedger {
 		p.tap.requests.Add(1)
-		m, _ := reconcile.Decode(a.Body)
-		p.tap.bytes.Add(int64(len(a.Body)))
+		m, _ := reconcile.Decode(req.Body)
+		p.tap.bytes.Add(int64(len(req.Body)))
 		if p.tap.failsTo.Load() == p.id || m.Flags == 0 && p.tap.failsPulls.Load() {
-			a.Done(protocol.ErrPeerBusy)
+			req.Done(protocol.ErrPeerBusy)
 			return
 		}
 	}
-	p.Peer.Ask(a)
+	p.Peer.Send(req)
 }
 
 // launchAndWatch starts nodes together, and expects each to have the entries on becoming ready.

@@ -169,11 +169,11 @@ func TestAmendWithManyRecords(t *testing.T) {
 			len(slices.Collect(c.Node("b").Ledger().View().History())) != 1000 {
 			t.Fatalf("Amend = %+v, %v, or the records have not all come", r, err)
 		}
-		var q cluster.Question
+		var q cluster.ReportQuery
 		hasJoin, changes := false, 0
 		for range 3 {
 			q.Events = true
-			reports, err := c.Node("b").Reports(t.Context(), func(ring.Member) cluster.Question { return q })
+			reports, err := c.Node("b").Reports(t.Context(), func(ring.Member) cluster.ReportQuery { return q })
 			if err != nil || reports[0].Err != "" {
 				t.Fatal(err, reports[0].Err)
 			}

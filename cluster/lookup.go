@@ -30,9 +30,9 @@ const (
 
 // A Lookup is a read-only query of a node's buckets and recent requests.
 type Lookup struct {
-	// Patterns starts a key scan, which returns up to Most keys each, as far as they fit in a message.
+	// Patterns starts a key scan, which returns up to MaxKeys keys each, as far as they fit in a message.
 	Patterns []store.Pattern `json:"patterns,omitempty"`
-	Most     int             `json:"most,omitempty"`
+	MaxKeys  int             `json:"most,omitempty"`
 
 	// List requests all keys of one pattern, paginated. Do not combine it with Patterns.
 	List *Listing `json:"list,omitempty"`
@@ -53,8 +53,8 @@ func (l *Lookup) scanTime() time.Duration {
 	return scanWait
 }
 
-// Findings are one node's response to a Lookup.
-type Findings struct {
+// LookupResult are one node's response to a Lookup.
+type LookupResult struct {
 	Node ring.Member `json:"-"`
 	Err  error       `json:"-"` // why the lookup failed, or nil
 
@@ -83,28 +83,28 @@ type lookupRequest struct {
 }
 
 type lookupResponse struct {
-	Findings *Findings `json:"findings,omitempty"`
-	Scanning bool      `json:"scanning,omitempty"` // poll again
-	Busy     bool      `json:"busy,omitempty"`     // the scan queue is full
+	Result   *LookupResult `json:"findings,omitempty"`
+	Scanning bool          `json:"scanning,omitempty"` // poll again
+	Busy     bool          `json:"busy,omitempty"`     // the scan queue is full
 
 	Page    []ListedKey `json:"page,omitempty"`    // the keys from lookupRequest.Offset on; the findings follow the last page
 	Expired bool        `json:"expired,omitempty"` // the remaining pages were dropped
 }
 
 // Traffic returns the node's record of requests by limit and caller. Gateways and other adapters
-// write it, and Look reads it.
+// write it, and Lookup reads it.
 func (n *Node) Traffic() *telemetry.Traffic { return &n.traffic }
 
-// Look queries each member, including this one, for which ask returns a Lookup. Results are sorted
+// Lookup queries each member, including this one, for which ask returns a Lookup. Results are sorted
 // by ID. Timeouts are 0.5 s for a silent member, 3 s for a scan, and 15 s for a listing. It returns
 // ErrNotReady before the node has joined.
-func (n *Node) Look(ctx context.Context, ask func(ring.Member) *Lookup) (_ []Findings, err error) {
+func (n *Node) Lookup(ctx context.Context, ask func(ring.Member) *Lookup) (_ []LookupResult, err error) {
 	defer n.guard.Catch(&err)
 	v := n.peers.View()
 	if v == nil {
 		return nil, ErrNotReady
 	}
-	all := make([]Findings, len(v.Members))
+	all := make([]LookupResult, len(v.Members))
 	var asks sync.WaitGroup
 	for i, m := range v.Members {
 		if l := ask(m.ID); l != nil {
@@ -118,8 +118,8 @@ func (n *Node) Look(ctx context.Context, ask func(ring.Member) *Lookup) (_ []Fin
 		}
 	}
 	asks.Wait()
-	all = slices.DeleteFunc(all, func(f Findings) bool { return f.Node == "" })
-	slices.SortFunc(all, func(a, b Findings) int { return cmp.Compare(a.Node, b.Node) })
+	all = slices.DeleteFunc(all, func(f LookupResult) bool { return f.Node == "" })
+	slices.SortFunc(all, func(a, b LookupResult) int { return cmp.Compare(a.Node, b.Node) })
 	return all, nil
 }
 
@@ -127,7 +127,7 @@ func (n *Node) Look(ctx context.Context, ask func(ring.Member) *Lookup) (_ []Fin
 const MaxLevels = 256
 
 // Levels reads each key's level under its limit, omitting keys whose holder is unresponsive or has
-// just changed. It waits and fails as Look does.
+// just changed. It waits and fails as Lookup does.
 func (n *Node) Levels(ctx context.Context, keys []store.Match) (map[string]store.Level, error) {
 	v := n.peers.View()
 	if v == nil {
@@ -144,7 +144,7 @@ func (n *Node) Levels(ctx context.Context, keys []store.Match) (map[string]store
 			asks[m].Levels = append(asks[m].Levels, k)
 		}
 	}
-	all, err := n.Look(ctx, func(m ring.Member) *Lookup { return asks[m] })
+	all, err := n.Lookup(ctx, func(m ring.Member) *Lookup { return asks[m] })
 	levels := make(map[string]store.Level, len(keys))
 	for i := range all {
 		maps.Copy(levels, all[i].Levels)
@@ -153,7 +153,7 @@ func (n *Node) Levels(ctx context.Context, keys []store.Match) (map[string]store
 }
 
 // awaitFindings polls m, because a blocking request would delay heartbeats and replication.
-func (n *Node) awaitFindings(ctx context.Context, m *peers.Member, q lookupRequest) (Findings, error) {
+func (n *Node) awaitFindings(ctx context.Context, m *peers.Member, q lookupRequest) (LookupResult, error) {
 	end := n.self.now() + bucket.Instant(q.Lookup.scanTime())
 	var listed []ListedKey
 	for pause := pollMin; ; pause = min(2*pause, pollMax) {
@@ -161,23 +161,23 @@ func (n *Node) awaitFindings(ctx context.Context, m *peers.Member, q lookupReque
 		if m.Conn == nil {
 			a = n.serveLookup(q)
 		} else if _, err := n.forwarder.callJSON(ctx, m, q, &a); err != nil {
-			return Findings{}, fmt.Errorf("it did not respond: %w", err)
+			return LookupResult{}, fmt.Errorf("it did not respond: %w", err)
 		}
 		switch {
-		case a.Findings != nil:
-			a.Findings.Listed = listed
-			return *a.Findings, nil
+		case a.Result != nil:
+			a.Result.Listed = listed
+			return *a.Result, nil
 		case a.Busy:
-			return Findings{}, fmt.Errorf("it is busy with %d other searches", scan.MaxPending)
+			return LookupResult{}, fmt.Errorf("it is busy with %d other searches", scan.MaxPending)
 		case a.Expired, n.self.now() >= end:
-			return Findings{}, fmt.Errorf("its search timed out after %v", q.Lookup.scanTime())
+			return LookupResult{}, fmt.Errorf("its search timed out after %v", q.Lookup.scanTime())
 		case len(a.Page) > 0:
 			listed = append(listed, a.Page...)
 			q.Offset = len(listed)
 			continue
 		}
 		if err := clock.Sleep(ctx, pause); err != nil {
-			return Findings{}, err
+			return LookupResult{}, err
 		}
 	}
 }

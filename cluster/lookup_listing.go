@@ -22,13 +22,13 @@ type Listing struct {
 	Pattern  store.Pattern `json:"pattern"`
 	Previous bool          `json:"previous,omitempty"` // the figures of the last period: see store.Store.ScanPrevious
 
-	// Batch makes a member stop after about that many keys, and set Findings.HasMore. 0 means all
+	// Batch makes a member stop after about that many keys, and set LookupResult.HasMore. 0 means all
 	// keys. Skip has the bits of the partitions that earlier batches have searched.
 	Batch int    `json:"batch,omitempty"`
 	Skip  []byte `json:"skip,omitempty"`
 }
 
-// A ListedKey is one result of a Listing. It is valid only if Findings.Searched has its partition.
+// A ListedKey is one result of a Listing. It is valid only if LookupResult.Searched has its partition.
 type ListedKey struct {
 	Key       string       `json:"key"`
 	Partition int          `json:"partition"`
@@ -38,10 +38,10 @@ type ListedKey struct {
 }
 
 // scan sets f.Listed, f.TooMany, f.HasMore and f.Searched. It locks one shard at a time.
-func (l *Listing) scan(ctx context.Context, now bucket.Instant, buckets *store.Store, table *ring.Table, f *Findings) {
-	batch := store.Scan{Store: buckets, Pattern: l.Pattern, Skip: l.Skip, Most: MaxListed + 1}
+func (l *Listing) scan(ctx context.Context, now bucket.Instant, buckets *store.Store, table *ring.Table, f *LookupResult) {
+	batch := store.Scan{Store: buckets, Pattern: l.Pattern, Skip: l.Skip, MaxKeys: MaxListed + 1}
 	if l.Batch > 0 {
-		batch.Most = min(l.Batch, batch.Most)
+		batch.MaxKeys = min(l.Batch, batch.MaxKeys)
 	}
 	add := func(k scan.Key) { f.Listed = append(f.Listed, ListedKey(k)) }
 	if l.Previous {

@@ -13,11 +13,11 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// Node.Look with a Listing fetches all matching keys, and returns one Findings per member.
+// Node.Lookup with a Listing fetches all matching keys, and returns one LookupResult per member.
 
-func listTeams(t *testing.T, n *cluster.Node) []cluster.Findings {
+func listTeams(t *testing.T, n *cluster.Node) []cluster.LookupResult {
 	t.Helper()
-	all, err := n.Look(t.Context(), func(ring.Member) *cluster.Lookup {
+	all, err := n.Lookup(t.Context(), func(ring.Member) *cluster.Lookup {
 		return &cluster.Lookup{List: &cluster.Listing{Pattern: store.Pattern{Prefix: "4:team"}}}
 	})
 	if err != nil {

@@ -16,7 +16,7 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// A quota keeps its previous period's spend for billing, which Node.Look lists. A grant is an
+// A quota keeps its previous period's spend for billing, which Node.Lookup lists. A grant is an
 // addition to the quota's size (its amount).
 
 const billedKeys = 12
@@ -136,7 +136,7 @@ func (f *billedCluster) verifyBill() {
 
 func (f *billedCluster) listPrevious() map[string]billLine {
 	f.t.Helper()
-	findings, err := f.Node("c").Look(f.t.Context(), func(ring.Member) *cluster.Lookup {
+	findings, err := f.Node("c").Lookup(f.t.Context(), func(ring.Member) *cluster.Lookup {
 		return &cluster.Lookup{List: &cluster.Listing{Pattern: store.Pattern{Prefix: "4$team"}, Previous: true}}
 	})
 	if err != nil {

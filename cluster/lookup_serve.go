@@ -11,7 +11,7 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// A node serves a Lookup, an operator's query of its keys and recent requests, with Findings. Key
+// A node serves a Lookup, an operator's query of its keys and recent requests, with LookupResult. Key
 // scans are slow, so they run in the background while the requester polls.
 
 const (
@@ -21,10 +21,10 @@ const (
 
 // serveLookup serves q without waiting for its scan.
 func (n *Node) serveLookup(q lookupRequest) lookupResponse {
-	l, f := q.Lookup, new(Findings)
+	l, f := q.Lookup, new(LookupResult)
 	if len(l.Patterns)+len(l.RefusedTo)+len(l.RefusedAt) > 0 || l.List != nil {
 		a := n.pollScan(n.self.now(), q)
-		if f = a.Findings; f == nil {
+		if f = a.Result; f == nil {
 			return a
 		}
 	}
@@ -37,7 +37,7 @@ func (n *Node) serveLookup(q lookupRequest) lookupResponse {
 	if l.Tallies {
 		f.Tallies = n.traffic.Tallies()
 	}
-	return lookupResponse{Findings: f}
+	return lookupResponse{Result: f}
 }
 
 func (n *Node) levelsOf(keys []store.Match) map[string]store.Level {
@@ -57,27 +57,27 @@ func (n *Node) levelsOf(keys []store.Match) map[string]store.Level {
 // onLookup serves a peer's q, truncating the response to fit in a message.
 func (n *Node) onLookup(q lookupRequest) ([]byte, error) {
 	a := n.serveLookup(q)
-	for most := q.Lookup.Most / 2; ; most /= 2 {
+	for most := q.Lookup.MaxKeys / 2; ; most /= 2 {
 		body, err := json.Marshal(a)
-		if err != nil || len(body) <= protocol.MaxBody || most <= 0 || a.Findings == nil {
+		if err != nil || len(body) <= protocol.MaxBody || most <= 0 || a.Result == nil {
 			return body, err
 		}
-		for i := range a.Findings.Matches {
-			a.Findings.Matches[i].Keep(most)
+		for i := range a.Result.Matches {
+			a.Result.Matches[i].Keep(most)
 		}
 	}
 }
 
 // pollScan starts q's scan, or returns its next page, or finally its findings.
 func (n *Node) pollScan(now bucket.Instant, q lookupRequest) lookupResponse {
-	job := scan.Job[ListedKey, *Findings]{ID: q.Scan, Deadline: now + bucket.Instant(q.Lookup.scanTime())}
-	job.Run = func(ctx context.Context) ([]ListedKey, *Findings) {
+	job := scan.Job[ListedKey, *LookupResult]{ID: q.Scan, Deadline: now + bucket.Instant(q.Lookup.scanTime())}
+	job.Run = func(ctx context.Context) ([]ListedKey, *LookupResult) {
 		f := n.runScan(ctx, q.Lookup, job.Deadline)
 		return f.Listed, f
 	}
 	switch keys, findings, status := n.scans.Poll(now, job, q.Offset); status {
 	case scan.Done:
-		return lookupResponse{Findings: findings}
+		return lookupResponse{Result: findings}
 	case scan.Busy:
 		return lookupResponse{Busy: true}
 	case scan.Expired:
@@ -88,13 +88,13 @@ func (n *Node) pollScan(now bucket.Instant, q lookupRequest) lookupResponse {
 }
 
 // runScan omits buckets without a quorum, because they may be stale.
-func (n *Node) runScan(ctx context.Context, l *Lookup, deadline bucket.Instant) *Findings {
+func (n *Node) runScan(ctx context.Context, l *Lookup, deadline bucket.Instant) *LookupResult {
 	now := n.self.now()
 	ctx, cancel := context.WithTimeout(ctx, deadline.Sub(now))
 	defer cancel()
-	f := &Findings{Partitions: n.driver.Partitions()}
+	f := &LookupResult{Partitions: n.driver.Partitions()}
 	if len(l.Patterns) > 0 && n.driver.IsDeciding(now) {
-		f.Matches, f.Searched = n.store.Find(ctx, now, l.Patterns, min(l.Most, maxScannedKeys))
+		f.Matches, f.Searched = n.store.Find(ctx, now, l.Patterns, min(l.MaxKeys, maxScannedKeys))
 		f.Unknown = len(n.store.UnknownPartitions())
 	}
 	if v := n.peers.View(); l.List != nil && v != nil && n.driver.IsDeciding(now) {

@@ -14,13 +14,13 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// Node.Look scans the members for matching keys, and returns one Findings per member. Lookup.Most
-// caps the keys returned per pattern. The query travels as a peer request (Ask).
+// Node.Lookup scans the members for matching keys, and returns one LookupResult per member. Lookup.MaxKeys
+// caps the keys returned per pattern. The query travels as a peer request.
 
-func lookupEverywhere(t *testing.T, n *cluster.Node) []cluster.Findings {
+func lookupEverywhere(t *testing.T, n *cluster.Node) []cluster.LookupResult {
 	t.Helper()
-	all, err := n.Look(t.Context(), func(ring.Member) *cluster.Lookup {
-		return &cluster.Lookup{Patterns: []store.Pattern{{Prefix: "1:l"}}, Most: 1000}
+	all, err := n.Lookup(t.Context(), func(ring.Member) *cluster.Lookup {
+		return &cluster.Lookup{Patterns: []store.Pattern{{Prefix: "1:l"}}, MaxKeys: 1000}
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -52,10 +52,10 @@ func TestScansAreBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a", "b")
 		for i := range 16 {
-			asks := []protocol.Ask{{Op: protocol.OpReport, Body: fmt.Appendf(nil, `{"lookup":{"patterns":[{"prefix":"1:l"}]},"scan":%d}`, i)}}
-			c.Node("b").Answer("a", asks)
-			if string(asks[0].Answer.Body) != `{"scanning":true}` {
-				t.Fatalf("scan %d gets %s", i, asks[0].Answer.Body)
+			reqs := []protocol.Request{{Op: protocol.OpReport, Body: fmt.Appendf(nil, `{"lookup":{"patterns":[{"prefix":"1:l"}]},"scan":%d}`, i)}}
+			c.Node("b").Handle("a", reqs)
+			if string(reqs[0].Response.Body) != `{"scanning":true}` {
+				t.Fatalf("scan %d gets %s", i, reqs[0].Response.Body)
 			}
 		}
 		if all := lookupEverywhere(t, c.Node("a")); all[0].Err != nil || !strings.Contains(fmt.Sprint(all[1].Err), "busy with 16") {

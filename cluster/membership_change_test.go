@@ -100,7 +100,7 @@ func TestChecksWaitForFailover(t *testing.T) {
 		quota := limit(t, "quota 10")
 		n := c.Node("n01")
 		kept := bucket.Request{Key: c.KeyAt("n02", "kept"), Limit: quota, Cost: 1, Durability: bucket.Sync}
-		at, err := n.Where(kept.Key)
+		at, err := n.Locate(kept.Key)
 		if err != nil {
 			t.Fatal(err)
 		}

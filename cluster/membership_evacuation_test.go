@@ -53,7 +53,7 @@ func (c evacuationCluster) checkAll(t *testing.T, at string) (allowed, degraded 
 
 // splitAtHeir returns the holder a with its heir, and the other nodes.
 func (c evacuationCluster) splitAtHeir(t *testing.T) (pair, others []string) {
-	at, err := c.Node("a").Where(c.KeyAt("a", "key"))
+	at, err := c.Node("a").Locate(c.KeyAt("a", "key"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -180,17 +180,17 @@ type evacuationOnlyPeer struct {
 	transport *evacuationOnly
 }
 
-func (p evacuationOnlyPeer) Ask(a *protocol.Ask) {
-	switch msg, err := new(core.Decoder).ReadMessage(a.Body); {
-	case !p.transport.isOn.Load(), a.Op != protocol.OpTell, err != nil, len(msg.Parts) == 0:
+func (p evacuationOnlyPeer) Send(req *protocol.Request) {
+	switch msg, err := new(core.Decoder).ReadMessage(req.Body); {
+	case !p.transport.isOn.Load(), req.Op != protocol.OpCoreMessage, err != nil, len(msg.Parts) == 0:
 	case msg.Kind != core.Merge:
-		time.AfterFunc(a.Wait, func() { a.Done(protocol.ErrPeerSilent) })
+		time.AfterFunc(req.Wait, func() { req.Done(protocol.ErrPeerSilent) })
 		return
 	case !p.transport.hasCut.Swap(true):
 		msg.Parts = msg.Parts[:len(msg.Parts)/2]
-		a.Body = msg.Append(nil)
+		req.Body = msg.Append(nil)
 	}
-	p.Peer.Ask(a)
+	p.Peer.Send(req)
 }
 
 // An evacuation is repeated until the receiver has confirmed every copy.
@@ -259,14 +259,14 @@ type watermarkSinkPeer struct {
 	transport *watermarkSink
 }
 
-func (p watermarkSinkPeer) Ask(a *protocol.Ask) {
-	msg, err := new(core.Decoder).ReadMessage(a.Body)
-	if a.Op != protocol.OpTell || err != nil || msg.Kind != core.Merge || len(msg.Parts) == 0 || !msg.Parts[0].Watermark {
-		p.Peer.Ask(a)
+func (p watermarkSinkPeer) Send(req *protocol.Request) {
+	msg, err := new(core.Decoder).ReadMessage(req.Body)
+	if req.Op != protocol.OpCoreMessage || err != nil || msg.Kind != core.Merge || len(msg.Parts) == 0 || !msg.Parts[0].Watermark {
+		p.Peer.Send(req)
 		return
 	}
 	p.transport.count.Add(int64(len(msg.Parts)))
-	time.AfterFunc(a.Wait, func() { a.Done(protocol.ErrPeerSilent) })
+	time.AfterFunc(req.Wait, func() { req.Done(protocol.ErrPeerSilent) })
 }
 
 // A silent holder may have missed releases. Telling the others must leave time to announce the departure.

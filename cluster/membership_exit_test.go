@@ -15,13 +15,13 @@ func TestExitIsKnownBeforeViewSendsMessages(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n, transport, _ := scriptedNode(t, nil)
 		var sent atomic.Int64
-		transport.onTell = func(*protocol.Ask) {
+		transport.onCoreMessage = func(*protocol.Request) {
 			sent.Add(1)
 			if absent := n.driver.Absent(); len(absent) > 0 {
 				t.Errorf("a message is sent while %v may still be running", absent)
 			}
 		}
-		exited := members.Runs{core.Run{ID: "e"}: {}}
+		exited := members.Incarnations{core.Incarnation{ID: "e"}: {}}
 		if err := n.membership.installView(members.Assessment{Members: n.peers.View().Gossiped, Excluded: exited, Exited: exited}); err != nil {
 			t.Fatal(err)
 		}

@@ -141,7 +141,7 @@ const maxReplicaWait = 10 * time.Second
 func (n *Node) awaitReplicas(ctx context.Context) error {
 	ctx, cancel := withHalfOfTime(ctx, maxReplicaWait)
 	defer cancel()
-	return wait.Poll(ctx, func() bool { return !driver.Read(n.driver, (*core.Core).Keeps) || !n.peers.View().HasOtherHolder() })
+	return wait.Poll(ctx, func() bool { return !driver.Read(n.driver, (*core.Core).MustStay) || !n.peers.View().HasOtherHolder() })
 }
 
 // gatewayNotice is how long the last holders wait for news of gateways that are also stopping.

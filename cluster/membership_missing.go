@@ -64,9 +64,9 @@ func (n *Node) Presences() []Presence {
 		}
 		all = append(all, p)
 	}
-	for _, run := range n.driver.Absent() {
-		p := Presence{ID: run.ID, State: PresenceMissing, Since: time.Now().Add(-run.For)}
-		if m, ok := seen[run.ID]; ok && m.IsGone {
+	for _, inc := range n.driver.Absent() {
+		p := Presence{ID: inc.ID, State: PresenceMissing, Since: time.Now().Add(-inc.For)}
+		if m, ok := seen[inc.ID]; ok && m.IsGone {
 			p.Peer, p.Gossip = m.Peer, m.Gossip
 			if m.Boot != 0 {
 				p.Role = RoleHolder
@@ -124,7 +124,7 @@ func (n *Node) Forget(ctx context.Context, ids []ring.Member, sure bool) (err er
 			return fmt.Errorf("%w: %s responds to gossip, but its peer port is unreachable; repair that, or stop it first", ErrAlive, id)
 		case v.Member(id) != nil:
 			return fmt.Errorf("%w: %s; stop it instead, and it will hand off its state and leave", ErrAlive, id)
-		case !slices.ContainsFunc(missing, func(r core.Run) bool { return r.ID == id }):
+		case !slices.ContainsFunc(missing, func(r core.Incarnation) bool { return r.ID == id }):
 			return fmt.Errorf("%w: %s", ErrNotMissing, id)
 		}
 	}
@@ -136,7 +136,7 @@ func (n *Node) Forget(ctx context.Context, ids []ring.Member, sure bool) (err er
 		return fmt.Errorf("%w: %s", ErrUnsure, strings.Join(unsure, ", "))
 	}
 	n.membership.forgetMembers(ids)
-	_, _ = n.Reports(ctx, func(ring.Member) Question { return Question{Forget: ids} }) // if this is lost, a member keeps looking
+	_, _ = n.Reports(ctx, func(ring.Member) ReportQuery { return ReportQuery{Forget: ids} }) // if this is lost, a member keeps looking
 	n.self.log.Warn("members forgotten; buckets stored only on them are lost", "peer", ids)
 	return nil
 }
@@ -172,7 +172,7 @@ func (m *membership) probeMissing(ctx context.Context, ids []ring.Member) (unsur
 		}
 		tasks.Go(func() {
 			defer m.guard.Catch(&errs[i])
-			h, err := m.self.config.Transport.Greet(ctx, last.Peer)
+			h, err := m.self.config.Transport.Handshake(ctx, last.Peer)
 			switch {
 			case err == nil && h.ID == id && h.Label == m.self.config.Label:
 				errs[i] = fmt.Errorf("%w: %s is responding at %s; stop it first, or wait until it has rejoined", ErrAlive, id, last.Peer)

@@ -172,23 +172,23 @@ func (r *readiness) haveSameRing(ctx context.Context) bool {
 	if v == nil {
 		return false
 	}
-	var asks []*protocol.Ask
+	var reqs []*protocol.Request
 	for _, m := range v.Holders() {
 		if m.Conn == nil {
 			continue
 		}
-		a := r.peers.NewAsk(protocol.OpTake)
-		a.Epoch, a.Wait = v.Table.Epoch(), r.self.config.PeerWait
-		a.Checks = append(a.Checks, protocol.Check{Request: bucket.Request{Key: "?", Limit: bucket.Limit{Burst: 1}}})
-		m.Conn.Ask(a)
-		asks = append(asks, a)
+		req := r.peers.NewRequest(protocol.OpTake)
+		req.Epoch, req.Wait = v.Table.Epoch(), r.self.config.PeerWait
+		req.Checks = append(req.Checks, protocol.Check{Request: bucket.Request{Key: "?", Limit: bucket.Limit{Burst: 1}}})
+		m.Conn.Send(req)
+		reqs = append(reqs, req)
 	}
 	isSame := true
-	for _, a := range asks {
+	for _, req := range reqs {
 		select {
-		case <-a.Finished():
-			isSame = isSame && (a.Err != nil || a.Answer.Epoch == v.Table.Epoch())
-			r.peers.ReleaseAsk(a)
+		case <-req.Finished():
+			isSame = isSame && (req.Err != nil || req.Response.Epoch == v.Table.Epoch())
+			r.peers.ReleaseRequest(req)
 		case <-ctx.Done():
 			return false
 		}
@@ -213,7 +213,7 @@ func (r *readiness) awaitPartitions(ctx context.Context) (isHealthy bool, err er
 		err = wait.Poll(soon, func() bool {
 			isHealthy = len(r.problems()) == 0
 			return !isHealthy || driver.Read(r.driver, func(c *core.Core) bool {
-				return c.IsAdmitted() && !c.Lacks() && c.Unsaved() == 0 || time.Since(began) >= restartQuorumWait && len(c.Awaited()) > 0
+				return c.IsAdmitted() && !c.LacksPartitions() && c.Unmerged() == 0 || time.Since(began) >= restartQuorumWait && len(c.Awaited()) > 0
 			})
 		})
 		cancel()
@@ -256,14 +256,14 @@ func (r *readiness) problems() []string {
 		return nil
 	}
 	v := r.peers.View()
-	lines := r.duplicateAddressProblems(v, g.Twins())
+	lines := r.duplicateAddressProblems(v, g.AddrConflicts())
 	if v == nil {
 		return lines
 	}
 	if rejections := r.isolatingRejections(v, r.rejections()); len(rejections) > 0 {
 		lines = append(lines, "no other member accepts this node:")
 		for _, rejection := range rejections {
-			lines = append(lines, fmt.Sprintf("%s: %s", rejection.ID, rejection.Why))
+			lines = append(lines, fmt.Sprintf("%s: %s", rejection.ID, rejection.Reason))
 		}
 	}
 	return lines
@@ -284,7 +284,7 @@ func (r *readiness) rejections() map[ring.Member]protocol.Refusal {
 
 // duplicateAddressProblems lists the nodes that advertise this node's address. It skips newer ones
 // if this node has other peers, so that a misconfigured newcomer cannot stop it.
-func (r *readiness) duplicateAddressProblems(v *peers.View, duplicates []gossip.Twin) (lines []string) {
+func (r *readiness) duplicateAddressProblems(v *peers.View, duplicates []gossip.AddrConflict) (lines []string) {
 	for _, t := range duplicates[:min(len(duplicates), maxProblems)] {
 		if t.Boot > r.self.boot && v != nil && v.HasThird(r.self.name, t.ID) {
 			continue

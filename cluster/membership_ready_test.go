@@ -16,7 +16,7 @@ import (
 
 // A view is a node's list of members; the followed view is the one that the ownership state machine
 // (core) has applied. Boot numbers order process starts. A Refuser is the side that rejected a
-// connection, and a Twin is another node that advertises this node's address.
+// connection, and an AddrConflict is another node that advertises this node's address.
 
 type noPeer struct{ protocol.Peer }
 
@@ -85,16 +85,16 @@ func TestReadyRequiresCompleteView(t *testing.T) {
 func TestDuplicateAddressProblems(t *testing.T) {
 	for _, c := range []struct {
 		self, members string
-		twin          gossip.Twin
+		twin          gossip.AddrConflict
 		want          int
 	}{
-		{"a", "a", gossip.Twin{ID: "b", Boot: 2}, 1},
-		{"b", "b", gossip.Twin{ID: "a", Boot: 1}, 1},
-		{"a", "ac", gossip.Twin{ID: "b", Boot: 2}, 0},
-		{"b", "bc", gossip.Twin{ID: "a", Boot: 1}, 1},
+		{"a", "a", gossip.AddrConflict{ID: "b", Boot: 2}, 1},
+		{"b", "b", gossip.AddrConflict{ID: "a", Boot: 1}, 1},
+		{"a", "ac", gossip.AddrConflict{ID: "b", Boot: 2}, 0},
+		{"b", "bc", gossip.AddrConflict{ID: "a", Boot: 1}, 1},
 	} {
 		n, v := viewOf(c.self, c.members)
-		if got := n.readiness.duplicateAddressProblems(v, []gossip.Twin{c.twin}); len(got) != c.want {
+		if got := n.readiness.duplicateAddressProblems(v, []gossip.AddrConflict{c.twin}); len(got) != c.want {
 			t.Errorf("%s among %s, with the duplicate %s: %q, want %d", c.self, c.members, c.twin.ID, got, c.want)
 		}
 	}
@@ -102,8 +102,8 @@ func TestDuplicateAddressProblems(t *testing.T) {
 
 func TestStartupReturnsNotReadyInsteadOfDenial(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := &fakeTransport{respond: func(_ ring.Member, a *protocol.Ask) error {
-			a.Answer = protocol.Answer{Status: protocol.NotHolder}
+		s := &fakeTransport{respond: func(_ ring.Member, req *protocol.Request) error {
+			req.Response = protocol.Response{Status: protocol.NotHolder}
 			return nil
 		}}
 		n, err := New(Config{Name: "a", Transport: s, Ring: ring.Params{Partitions: 1024}})

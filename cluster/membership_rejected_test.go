@@ -18,7 +18,7 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// An Ask is a peer request, and a Refusal records who rejected a peer connection, and why.
+// A Request is a peer request, and a Refusal records who rejected a peer connection, and why.
 
 // A rejectedTransport is rejected by all peers until accepted is set.
 type rejectedTransport struct {
@@ -37,7 +37,7 @@ func (s *rejectedTransport) Refusals() []protocol.Refusal {
 		return nil
 	}
 	return []protocol.Refusal{
-		{ID: "a", By: protocol.RefusedByMember, Why: "it refuses a"}, {ID: "b", By: protocol.RefusedByMember, Why: "it refuses b"},
+		{ID: "a", By: protocol.RefusedByMember, Reason: "it refuses a"}, {ID: "b", By: protocol.RefusedByMember, Reason: "it refuses b"},
 	}
 }
 
@@ -46,15 +46,15 @@ type rejectingPeer struct {
 	s *rejectedTransport
 }
 
-func (p *rejectingPeer) Ask(a *protocol.Ask) {
+func (p *rejectingPeer) Send(req *protocol.Request) {
 	if p.s.accepted.Load() {
-		p.Peer.Ask(a)
+		p.Peer.Send(req)
 		return
 	}
 	if p.s.attempted.CompareAndSwap(false, true) {
 		time.AfterFunc(time.Second, func() { p.s.known.Store(true) })
 	}
-	a.Done(protocol.ErrPeerRefused)
+	req.Done(protocol.ErrPeerRefused)
 }
 
 type syncBuffer struct {

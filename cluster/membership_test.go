@@ -12,7 +12,7 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// Nodes delay their switch to a new ring by different amounts. A Run is one process lifetime of a
+// Nodes delay their switch to a new ring by different amounts. An Incarnation is one process lifetime of a
 // member, identified by its Boot number; ended lists those known to have exited.
 
 func TestRingSwitchIsStaggeredOnlyForJoins(t *testing.T) {
@@ -29,7 +29,7 @@ func TestRingSwitchIsStaggeredOnlyForJoins(t *testing.T) {
 		self  int // in known
 		known []gossip.Member
 		now   []gossip.Member
-		ended members.Runs
+		ended members.Incarnations
 		want  time.Duration
 	}{
 		"first node":                  {now: of("a")},
@@ -42,9 +42,9 @@ func TestRingSwitchIsStaggeredOnlyForJoins(t *testing.T) {
 		"gone while another joins":    {self: 1, known: of("a", "b", "c"), now: of("a", "b", "d")},
 		"begins to leave":             {self: 1, known: of("a", "b", "c"), now: leaving},
 		"ended, and gossip lags": {
-			self: 1, known: of("a", "b", "c"), now: of("a", "b", "c"), ended: members.Runs{core.Run{ID: "c", Boot: 1}: {}},
+			self: 1, known: of("a", "b", "c"), now: of("a", "b", "c"), ended: members.Incarnations{core.Incarnation{ID: "c", Boot: 1}: {}},
 		},
-		"newcomer, and one has ended":   {now: of("a", "b"), ended: members.Runs{core.Run{ID: "a", Boot: 1}: {}}},
+		"newcomer, and one has ended":   {now: of("a", "b"), ended: members.Incarnations{core.Incarnation{ID: "a", Boot: 1}: {}}},
 		"same members, nothing pending": {self: 1, known: of("a", "b"), now: of("a", "b"), want: 15 * time.Millisecond},
 	} {
 		t.Run(name, func(t *testing.T) {

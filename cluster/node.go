@@ -90,7 +90,7 @@ type Node struct {
 	hot *telemetry.HotKeys
 
 	traffic telemetry.Traffic
-	scans   *scan.Queue[ListedKey, *Findings]
+	scans   *scan.Queue[ListedKey, *LookupResult]
 
 	policy   atomic.Uint64      // the hash from SetPolicy
 	opened   chan struct{}      // closed when the ports are open

@@ -15,14 +15,14 @@ import (
 // and ErrNotReady.
 var ErrPanicked = protocol.ErrPanicked
 
-// recoverAsks is Guard.Catch for peer requests. After a panic it redirects their senders.
-func (n *Node) recoverAsks(asks []protocol.Ask) {
+// recoverRequests is Guard.Catch for peer requests. After a panic it redirects their senders.
+func (n *Node) recoverRequests(reqs []protocol.Request) {
 	if value := recover(); value != nil {
 		n.guard.OnRecover(value, nil)
 	}
 	if n.guard.Err() != nil {
-		for i := range asks {
-			asks[i].Answer = protocol.Answer{Status: protocol.NotHolder}
+		for i := range reqs {
+			reqs[i].Response = protocol.Response{Status: protocol.NotHolder}
 		}
 	}
 }
@@ -42,8 +42,8 @@ func (n *Node) recoverChecks(b *checkBatch, checks []*SingleCheck) {
 	}
 }
 
-// recoverDeferred is recoverAsks for the deferred responses in done, and those that are still open.
-func (g *responseGroup) recoverDeferred(done *[]protocol.DeferredAsk) {
+// recoverDeferred is recoverRequests for the deferred responses in done, and those that are still open.
+func (g *responseGroup) recoverDeferred(done *[]protocol.DeferredRequest) {
 	if value := recover(); value != nil {
 		g.holder.guard.OnRecover(value, nil)
 	}
@@ -51,10 +51,10 @@ func (g *responseGroup) recoverDeferred(done *[]protocol.DeferredAsk) {
 		return
 	}
 	for _, r := range g.open {
-		*done = append(*done, r.DeferredAsk)
+		*done = append(*done, r.DeferredRequest)
 	}
 	g.open = nil
 	for _, r := range *done {
-		r.Ask.Answer = protocol.Answer{Status: protocol.NotHolder}
+		r.Request.Response = protocol.Response{Status: protocol.NotHolder}
 	}
 }

@@ -83,7 +83,7 @@ func TestPanicEndsNode(t *testing.T) {
 		plants[name] = func(t *testing.T, n, _ *cluster.Node) {
 			t.Helper()
 			r := manyKeys()[0]
-			for place, _ := n.Where(r.Key); place.Target == "c"; place, _ = n.Where(r.Key) {
+			for place, _ := n.Locate(r.Key); place.Target == "c"; place, _ = n.Locate(r.Key) {
 				r.Key += "'"
 			}
 			if err := callsOf(n, r)[name](brokenContext{t.Context()}); !errors.Is(err, cluster.ErrPanicked) {

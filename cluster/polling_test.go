@@ -20,9 +20,9 @@ func TestRingConvergencePollBacksOff(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			var n *Node
 			began := time.Now()
-			n, s, _ := scriptedNode(t, func(_ ring.Member, a *protocol.Ask) error {
+			n, s, _ := scriptedNode(t, func(_ ring.Member, req *protocol.Request) error {
 				if time.Since(began) >= tt.agreesAfter {
-					a.Answer.Epoch = n.peers.View().Table.Epoch()
+					req.Response.Epoch = n.peers.View().Table.Epoch()
 				}
 				return nil
 			})
@@ -36,11 +36,11 @@ func TestRingConvergencePollBacksOff(t *testing.T) {
 func TestStalledHolderCollectsOnlyFromMembersWithCharges(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var listed [5]atomic.Bool
-		n, _, _ := scriptedNode(t, func(to ring.Member, a *protocol.Ask) error {
-			if a.Checks[0].Term > 0 {
+		n, _, _ := scriptedNode(t, func(to ring.Member, req *protocol.Request) error {
+			if req.Checks[0].Term > 0 {
 				listed[to[0]-'a'].Store(true)
 			} else if to == "c" {
-				a.Answer.PendingCharges = 1
+				req.Response.PendingCharges = 1
 			}
 			return nil
 		})
@@ -56,12 +56,12 @@ func TestStalledHolderCollectsOnlyFromMembersWithCharges(t *testing.T) {
 
 func TestCollectCoversAllPartitions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n, _, r := scriptedNode(t, func(ring.Member, *protocol.Ask) error { return nil })
+		n, _, r := scriptedNode(t, func(ring.Member, *protocol.Request) error { return nil })
 		r.OnLost = bucket.Share
 		for want := range int64(2) {
-			asks := []protocol.Ask{{Op: protocol.OpCollect, Checks: []protocol.Check{{AllPartitions: true}}}}
-			n.Answer("b", asks)
-			if got := asks[0].Answer.PendingCharges; got != want {
+			reqs := []protocol.Request{{Op: protocol.OpCollect, Checks: []protocol.Check{{AllPartitions: true}}}}
+			n.Handle("b", reqs)
+			if got := reqs[0].Response.PendingCharges; got != want {
 				t.Errorf("%d charges are reported, want %d", got, want)
 			}
 			time.Sleep(time.Second)

@@ -20,11 +20,11 @@ import (
 type wireTap struct {
 	peer    protocol.Peer
 	hello   protocol.Hello
-	respond chan func(*protocol.Ask)
+	respond chan func(*protocol.Request)
 }
 
 func newWireTap(t *testing.T, sender protocol.Hello) *wireTap {
-	network, w := clustertest.NewNet(1), &wireTap{respond: make(chan func(*protocol.Ask), 1)}
+	network, w := clustertest.NewNet(1), &wireTap{respond: make(chan func(*protocol.Request), 1)}
 	serve := func(self protocol.Hello) (protocol.Transport, string) {
 		transport := overPeerTransport(t, clustertest.Setup{}).Transport(network, network.Host())
 		addr, err := transport.Listen()
@@ -46,61 +46,61 @@ func (w *wireTap) Hello(h protocol.Hello) error {
 	return nil
 }
 
-func (w *wireTap) Answer(_ ring.Member, asks []protocol.Ask) { (<-w.respond)(&asks[0]) }
+func (w *wireTap) Handle(_ ring.Member, reqs []protocol.Request) { (<-w.respond)(&reqs[0]) }
 
 // roundTrip returns m's request as the receiver got it, with m's response as the sender got it.
-func (w *wireTap) roundTrip(m *protocol.Ask) (got protocol.Ask, _ error) {
-	a := protocol.NewAsk()
-	if err := deepCopy(a, m); err != nil {
+func (w *wireTap) roundTrip(m *protocol.Request) (got protocol.Request, _ error) {
+	req := protocol.NewRequest()
+	if err := deepCopy(req, m); err != nil {
 		return got, err
 	}
-	copyResponse(a, &protocol.Ask{Checks: make([]protocol.Check, len(a.Checks))})
+	copyResponse(req, &protocol.Request{Checks: make([]protocol.Check, len(req.Checks))})
 	copied := make(chan error, 1)
-	w.respond <- func(received *protocol.Ask) {
+	w.respond <- func(received *protocol.Request) {
 		copied <- deepCopy(&got, received)
 		copyResponse(received, m)
 	}
-	w.peer.Ask(a)
-	<-a.Finished()
+	w.peer.Send(req)
+	<-req.Finished()
 	select {
 	case <-w.respond:
 		return got, errors.New("the transport rejected the request")
 	case err := <-copied:
-		copyResponse(&got, a)
-		return got, errors.Join(err, a.Err)
+		copyResponse(&got, req)
+		return got, errors.Join(err, req.Err)
 	}
 }
 
 // deepCopy copies the exported fields.
-func deepCopy(to, from *protocol.Ask) error {
+func deepCopy(to, from *protocol.Request) error {
 	b, err := json.Marshal(from)
 	return errors.Join(err, json.Unmarshal(b, to))
 }
 
-func copyResponse(to, from *protocol.Ask) {
-	to.Answer = from.Answer
-	to.Answer.Body = bytes.Clone(from.Answer.Body)
+func copyResponse(to, from *protocol.Request) {
+	to.Response = from.Response
+	to.Response.Body = bytes.Clone(from.Response.Body)
 	for i, c := range from.Checks {
 		to.Checks[i].Decision, to.Checks[i].Settled = c.Decision, c.Settled
 	}
 }
 
-func sampleAsks() []protocol.Ask {
+func sampleRequests() []protocol.Request {
 	checks := []protocol.Check{{Request: bucket.Request{Key: "k"}, Decision: bucket.Decision{Node: "b"}}}
-	return []protocol.Ask{
+	return []protocol.Request{
 		{Op: protocol.OpTake, Wait: time.Second, Checks: slices.Clone(checks)},
 		{Op: protocol.OpSettle, Wait: time.Second, Checks: checks},
-		{Op: protocol.OpTell, Wait: time.Second, Body: []byte("body"), Answer: protocol.Answer{Status: protocol.Invalid}},
+		{Op: protocol.OpCoreMessage, Wait: time.Second, Body: []byte("body"), Response: protocol.Response{Status: protocol.Invalid}},
 	}
 }
 
-func TestEveryAskFieldIsEncoded(t *testing.T) {
+func TestEveryRequestFieldIsEncoded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const timeout, outcome = "the receiver gets the remaining time in Wait", "the sender's transport reports the outcome with it"
-		fieldtest.Codec[protocol.Ask]{
-			Samples: sampleAsks, RoundTrip: newWireTap(t, protocol.Hello{ID: "a"}).roundTrip,
+		fieldtest.Codec[protocol.Request]{
+			Samples: sampleRequests, RoundTrip: newWireTap(t, protocol.Hello{ID: "a"}).roundTrip,
 			Local: map[string]string{
-				"Most": timeout, "Patience": timeout,
+				"MaxWait": timeout, "Timeout": timeout,
 				"Err": outcome, "Unsent": outcome, "done": outcome, "late": outcome,
 
 				"Durable":                  "it only selects the lane",
@@ -119,7 +119,7 @@ func TestEveryHelloFieldIsEncoded(t *testing.T) {
 			Samples: func() []protocol.Hello { return []protocol.Hello{{ID: "a"}} },
 			RoundTrip: func(h *protocol.Hello) (protocol.Hello, error) {
 				w := newWireTap(t, *h)
-				_, err := w.roundTrip(&sampleAsks()[0])
+				_, err := w.roundTrip(&sampleRequests()[0])
 				return w.hello, err
 			},
 		}.Check(t)

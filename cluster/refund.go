@@ -23,7 +23,7 @@ import (
 // refund. Other errors wrap ErrNotReady, an error of bucket.Request.CheckGive, or ctx's error.
 func (n *Node) GiveBack(ctx context.Context, req bucket.Request) (_ bucket.Decision, err error) {
 	defer n.guard.Catch(&err)
-	return n.checker.creditOrDrain(ctx, protocol.OpGive, &req)
+	return n.checker.creditOrDrain(ctx, protocol.OpCredit, &req)
 }
 
 // Drain takes up to req.Cost tokens, which may exceed the burst, for callers that charge rejected
@@ -33,7 +33,7 @@ func (n *Node) Drain(ctx context.Context, req bucket.Request) (_ bucket.Decision
 	return n.checker.creditOrDrain(ctx, protocol.OpDrain, &req)
 }
 
-// creditOrDrain executes an OpGive (a refund) or OpDrain at the holder.
+// creditOrDrain executes an OpCredit (a refund) or OpDrain at the holder.
 func (c *checker) creditOrDrain(ctx context.Context, op protocol.Op, r *bucket.Request) (d bucket.Decision, err error) {
 	v := c.peers.View()
 	if v == nil {
@@ -45,24 +45,24 @@ func (c *checker) creditOrDrain(ctx context.Context, op protocol.Op, r *bucket.R
 	bucket.ApplyDefaults(r)
 	p := v.Table.Partition(ring.Hash(r.Key))
 	for budget := c.forwarder.newRetryBudget(ctx, c.self.now()); ; {
-		a := c.peers.NewAsk(op)
-		a.Checks = append(a.Checks, protocol.Check{Partition: p, Request: *r})
-		err := c.forwarder.forwardToHolder(ctx, a, p, &budget)
+		req := c.peers.NewRequest(op)
+		req.Checks = append(req.Checks, protocol.Check{Partition: p, Request: *r})
+		err := c.forwarder.forwardToHolder(ctx, req, p, &budget)
 		switch {
 		case err == nil:
-			d = a.Checks[0].Decision
-			d.Node = string(a.Answer.Holder)
-			if a.Answer.Denying {
+			d = req.Checks[0].Decision
+			d.Node = string(req.Response.Holder)
+			if req.Response.MayCacheDenial {
 				c.holder.awaitInvalidation(ctx, c.holder.invalidateDenials(p, r.Key))
 			} else {
 				c.denials.Invalidate(c.self.now(), r.Key)
 			}
-			c.peers.ReleaseAsk(a)
+			c.peers.ReleaseRequest(req)
 			return d, nil
 		case !errors.Is(err, errLocalHolder):
 			return d, err // after ctx's error the transport still uses the request
 		}
-		c.peers.ReleaseAsk(a)
+		c.peers.ReleaseRequest(req)
 		if d, err = c.creditOrDrainLocal(ctx, op, p, r, &budget); !errors.Is(err, store.ErrMoved) {
 			return d, err
 		}

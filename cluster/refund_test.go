@@ -195,7 +195,7 @@ func TestRemoteErrorsKeepTheirIdentity(t *testing.T) {
 		if err := reserve(1); err != nil {
 			t.Fatal(err)
 		}
-		if err := reserve(2); !errors.Is(err, bucket.ErrFull) || !errors.Is(err, protocol.ErrAskInvalid) {
+		if err := reserve(2); !errors.Is(err, bucket.ErrFull) || !errors.Is(err, protocol.ErrInvalidRequest) {
 			t.Errorf("a reservation too many at another node: %v, want ErrFull", err)
 		}
 	})

@@ -29,12 +29,12 @@ func (c *replica) change(soon bucket.Instant) commit.Change {
 	change := commit.Change{
 		SyncChange: core.SyncChange{
 			Partition: c.part, Key: c.req.Key, ID: c.req.ID,
-			Lowers: c.op == protocol.OpGive || c.op == protocol.OpRefund || c.op == protocol.OpReset || c.clears,
+			Lowers: c.op == protocol.OpCredit || c.op == protocol.OpRefund || c.op == protocol.OpReset || c.clears,
 		},
 		Deadline: c.end, IsUrgent: c.op != protocol.OpTake && c.op != protocol.OpDrain,
 	}
-	if c.op == protocol.OpGive {
-		change.ID = store.GiveID(c.req.ID)
+	if c.op == protocol.OpCredit {
+		change.ID = store.CreditID(c.req.ID)
 	}
 	if waits := c.op == protocol.OpSettle || c.op == protocol.OpBlock || c.op == protocol.OpReset ||
 		c.op == protocol.OpTake && c.req.OnLost != bucket.Allow; !waits {
@@ -105,7 +105,7 @@ func (h *holder) onNoReplica(ctx context.Context, c *replica) (hasFailed bool) {
 	switch {
 	case c.op != protocol.OpTake:
 		c.d.Degraded = true
-		return c.op != protocol.OpGive && c.op != protocol.OpDrain // their callers get the degraded decision
+		return c.op != protocol.OpCredit && c.op != protocol.OpDrain // their callers get the degraded decision
 	case c.d.BanBegan: // the denial is right anyway, and the next tick sends the ban
 		return false
 	case c.req.OnLost == bucket.Allow && ctx.Err() == nil: // a caller that has gone is not admitted

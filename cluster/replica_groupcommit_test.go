@@ -17,7 +17,7 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// A take is a forwarded charge, sent as a peer request (Ask). A replication message is Awaited if a
+// A take is a forwarded charge, sent as a peer request. A replication message is Awaited if a
 // sync check waits for it.
 
 // A commitCluster counts peer requests, and delays replication of slowKey like a slow disk.
@@ -40,18 +40,18 @@ func (c *commitTransport) Serve(ctx context.Context, self protocol.Hello, h prot
 	return c.Transport.Serve(ctx, self, c)
 }
 
-func (c *commitTransport) Answer(from ring.Member, asks []protocol.Ask) {
-	for i := range asks {
-		c.fixture.requests[asks[i].Op].Add(1)
-		if bytes.Contains(asks[i].Body, []byte(slowKey)) {
+func (c *commitTransport) Handle(from ring.Member, reqs []protocol.Request) {
+	for i := range reqs {
+		c.fixture.requests[reqs[i].Op].Add(1)
+		if bytes.Contains(reqs[i].Body, []byte(slowKey)) {
 			c.fixture.replicas.Add(1)
-			c.fixture.calls.Add(int64(bytes.Count(asks[i].Body, []byte("call-"))))
-			if msg, err := new(core.Decoder).ReadMessage(asks[i].Body); err == nil && msg.Awaited {
+			c.fixture.calls.Add(int64(bytes.Count(reqs[i].Body, []byte("call-"))))
+			if msg, err := new(core.Decoder).ReadMessage(reqs[i].Body); err == nil && msg.Awaited {
 				time.Sleep(time.Duration(c.fixture.delay.Load()))
 			}
 		}
 	}
-	c.Handler.Answer(from, asks)
+	c.Handler.Handle(from, reqs)
 }
 
 func startCommitCluster(t *testing.T, delay time.Duration, names ...string) *commitCluster {

@@ -20,7 +20,7 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// Answer serves incoming peer requests (Asks). store.HoldFor is how long a charge can be rolled
+// Handle serves incoming peer requests. store.HoldFor is how long a charge can be rolled
 // back.
 
 const slowKey = "slowly-replicated"
@@ -40,16 +40,16 @@ func (s *slowReplication) Serve(ctx context.Context, self protocol.Hello, h prot
 	return s.Transport.Serve(ctx, self, s)
 }
 
-func (s *slowReplication) Answer(from ring.Member, asks []protocol.Ask) {
-	if bytes.Contains(asks[0].Body, []byte(slowKey)) {
+func (s *slowReplication) Handle(from ring.Member, reqs []protocol.Request) {
+	if bytes.Contains(reqs[0].Body, []byte(slowKey)) {
 		delay := s.delay()
 		time.Sleep(delay)
 		if delay >= lostAfter {
-			asks[0].Answer = protocol.Answer{Status: protocol.NotHolder}
+			reqs[0].Response = protocol.Response{Status: protocol.NotHolder}
 			return
 		}
 	}
-	s.Handler.Answer(from, asks)
+	s.Handler.Handle(from, reqs)
 }
 
 // An overloaded heir gets changes late and out of order, so sync reservations are refunded and

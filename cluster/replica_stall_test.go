@@ -17,7 +17,7 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// Replication arrives as peer requests (Asks) of type OpTell. A message is awaited if a sync check
+// Replication arrives as peer requests of type OpCoreMessage. A message is awaited if a sync check
 // waits for it.
 
 // A stalledHeir is a transport that delays its responses to sync replication.
@@ -33,12 +33,12 @@ func (s *stalledHeir) Serve(ctx context.Context, self protocol.Hello, h protocol
 	return s.Transport.Serve(ctx, self, s)
 }
 
-func (s *stalledHeir) Answer(from ring.Member, asks []protocol.Ask) {
-	isAwaited := slices.ContainsFunc(asks, func(a protocol.Ask) bool {
-		msg, err := new(core.Decoder).ReadMessage(a.Body)
-		return a.Op == protocol.OpTell && err == nil && msg.IsAwaited()
+func (s *stalledHeir) Handle(from ring.Member, reqs []protocol.Request) {
+	isAwaited := slices.ContainsFunc(reqs, func(req protocol.Request) bool {
+		msg, err := new(core.Decoder).ReadMessage(req.Body)
+		return req.Op == protocol.OpCoreMessage && err == nil && msg.IsAwaited()
 	})
-	s.Handler.Answer(from, asks)
+	s.Handler.Handle(from, reqs)
 	if isAwaited {
 		time.Sleep(heirStall)
 	}

@@ -17,55 +17,55 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// Replication travels in peer requests (Asks) of type OpTell. In the heir's Reply, Known means that
+// Replication travels in peer requests of type OpCoreMessage. In the heir's Reply, Known means that
 // it recognizes the sender, and DeposedBy lists rejected partitions with their newer holder. HeirWait
 // and MoveWait bound a check's wait for a failover and a handoff.
 
 // A fakeHeir handles replication with a test function.
 type fakeHeir struct {
 	*fakePeer
-	replicate func(a *protocol.Ask, msg *core.Message)
+	replicate func(req *protocol.Request, msg *core.Message)
 }
 
-func (k *fakeHeir) Ask(a *protocol.Ask) {
-	if a.Op == protocol.OpTell {
-		if msg, err := new(core.Decoder).ReadMessage(a.Body); err == nil && msg.Kind == core.Replicate {
-			k.replicate(a, msg)
+func (k *fakeHeir) Send(req *protocol.Request) {
+	if req.Op == protocol.OpCoreMessage {
+		if msg, err := new(core.Decoder).ReadMessage(req.Body); err == nil && msg.Kind == core.Replicate {
+			k.replicate(req, msg)
 			return
 		}
 	}
-	k.fakePeer.Ask(a)
+	k.fakePeer.Send(req)
 }
 
-func heirFails(err error) func(*protocol.Ask, *core.Message) {
-	return func(a *protocol.Ask, _ *core.Message) { a.Done(err) }
+func heirFails(err error) func(*protocol.Request, *core.Message) {
+	return func(req *protocol.Request, _ *core.Message) { req.Done(err) }
 }
 
-func heirTimesOut(a *protocol.Ask, _ *core.Message) {
+func heirTimesOut(req *protocol.Request, _ *core.Message) {
 	go func() {
-		time.Sleep(a.Wait)
-		a.Done(protocol.ErrPeerSilent)
+		time.Sleep(req.Wait)
+		req.Done(protocol.ErrPeerSilent)
 	}()
 }
 
-func heirRejectsSender(a *protocol.Ask, _ *core.Message) {
-	a.Answer = protocol.Answer{Status: protocol.Decided, Body: (&core.Reply{}).Append(nil)}
-	a.Done(nil)
+func heirRejectsSender(req *protocol.Request, _ *core.Message) {
+	req.Response = protocol.Response{Status: protocol.Decided, Body: (&core.Reply{}).Append(nil)}
+	req.Done(nil)
 }
 
-func heirKnowsNewerTerm(a *protocol.Ask, msg *core.Message) {
+func heirKnowsNewerTerm(req *protocol.Request, msg *core.Message) {
 	r := core.Reply{Known: true}
 	for _, part := range msg.Parts {
-		r.DeposedBy = append(r.DeposedBy, core.Place{Partition: part.Partition, Term: part.Term + 1, Holder: "c"})
+		r.DeposedBy = append(r.DeposedBy, core.PartitionInfo{Partition: part.Partition, Term: part.Term + 1, Holder: "c"})
 	}
-	a.Answer = protocol.Answer{Status: protocol.Decided, Body: r.Append(nil)}
-	a.Done(nil)
+	req.Response = protocol.Response{Status: protocol.Decided, Body: r.Append(nil)}
+	req.Done(nil)
 }
 
 // nodeWithHeir also returns sync requests for local keys.
-func nodeWithHeir(t *testing.T, keep func(*protocol.Ask, *core.Message)) (*Node, []bucket.Request) {
+func nodeWithHeir(t *testing.T, keep func(*protocol.Request, *core.Message)) (*Node, []bucket.Request) {
 	t.Helper()
-	n, _, r := scriptedNode(t, func(to ring.Member, a *protocol.Ask) error { return respondAllowed(a, to) })
+	n, _, r := scriptedNode(t, func(to ring.Member, req *protocol.Request) error { return respondAllowed(req, to) })
 	for _, m := range n.peers.View().Members {
 		if p, ok := m.Conn.(*fakePeer); ok {
 			m.Conn = &fakeHeir{p, keep}
@@ -75,7 +75,7 @@ func nodeWithHeir(t *testing.T, keep func(*protocol.Ask, *core.Message)) (*Node,
 	var reqs []bucket.Request
 	for i := 0; len(reqs) < 5; i++ {
 		r.Key = fmt.Sprintf("kept/%d", i)
-		if place, err := n.Where(r.Key); err == nil && place.Holder == "a" {
+		if place, err := n.Locate(r.Key); err == nil && place.Holder == "a" {
 			reqs = append(reqs, r)
 		}
 	}
@@ -83,7 +83,7 @@ func nodeWithHeir(t *testing.T, keep func(*protocol.Ask, *core.Message)) (*Node,
 }
 
 func TestSyncKeepsItsDeadline(t *testing.T) {
-	for name, keep := range map[string]func(*protocol.Ask, *core.Message){
+	for name, keep := range map[string]func(*protocol.Request, *core.Message){
 		"lost": heirFails(protocol.ErrPeerLost), "silent": heirTimesOut, "unknown sender": heirRejectsSender,
 	} {
 		for _, deadline := range []time.Duration{20 * time.Millisecond, 100 * time.Millisecond} {
@@ -146,7 +146,7 @@ func TestAllowBoundsWaitForHeir(t *testing.T) {
 	testtier.Slow(t)
 	for _, tt := range []struct {
 		name        string
-		keep        func(*protocol.Ask, *core.Message)
+		keep        func(*protocol.Request, *core.Message)
 		wait        time.Duration // how long the peer waits
 		first, then time.Duration // bounds for the first response, and a later one
 	}{
@@ -164,23 +164,23 @@ func TestAllowBoundsWaitForHeir(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			n, reqs := nodeWithHeir(t, tt.keep)
 			for i, most := range []time.Duration{tt.first, tt.then} {
-				var asks []protocol.Ask
+				var requests []protocol.Request
 				for _, r := range reqs[:2] {
 					p := n.peers.View().Table.Partition(ring.Hash(r.Key))
 					r.OnLost = bucket.Allow
-					asks = append(asks, protocol.Ask{Op: protocol.OpTake, Wait: tt.wait, Checks: []protocol.Check{{Partition: p, Request: r}}})
+					requests = append(requests, protocol.Request{Op: protocol.OpTake, Wait: tt.wait, Checks: []protocol.Check{{Partition: p, Request: r}}})
 				}
 				began := time.Now()
-				n.Answer("b", asks)
+				n.Handle("b", requests)
 				if took := time.Since(began); took > most {
 					t.Errorf("%s: response %d took %v, want at most %v", tt.name, i, took, most)
 				}
-				for _, a := range asks {
+				for _, req := range requests {
 					if tt.name == "held by another" && i > 0 {
 						break // this node is not the holder any more
 					}
-					if a.Answer.Status != protocol.Decided || !a.Checks[0].Decision.Degraded {
-						t.Errorf("%s: response %d = %+v, %+v, want it degraded", tt.name, i, a.Answer, a.Checks[0].Decision)
+					if req.Response.Status != protocol.Decided || !req.Checks[0].Decision.Degraded {
+						t.Errorf("%s: response %d = %+v, %+v, want it degraded", tt.name, i, req.Response, req.Checks[0].Decision)
 					}
 				}
 				time.Sleep(timing.HeirWait + timing.HeirWait/4) // until the loss is too old to wait for another heir
@@ -190,15 +190,15 @@ func TestAllowBoundsWaitForHeir(t *testing.T) {
 }
 
 func TestSyncCheckWaitsForNextHeir(t *testing.T) {
-	for name, keep := range map[string]func(*protocol.Ask, *core.Message){"lost": heirFails(protocol.ErrPeerLost), "unknown sender": heirRejectsSender} {
+	for name, keep := range map[string]func(*protocol.Request, *core.Message){"lost": heirFails(protocol.ErrPeerLost), "unknown sender": heirRejectsSender} {
 		synctest.Test(t, func(t *testing.T) {
 			began := time.Now()
-			n, reqs := nodeWithHeir(t, func(a *protocol.Ask, msg *core.Message) {
+			n, reqs := nodeWithHeir(t, func(req *protocol.Request, msg *core.Message) {
 				if time.Since(began) < timing.HeirWait/2 {
-					keep(a, msg)
+					keep(req, msg)
 					return
 				}
-				a.Done(ackCoreMessage(a))
+				req.Done(ackCoreMessage(req))
 			})
 			if d, err := n.Check(context.Background(), reqs[0]); err != nil || d.Degraded || !d.Allowed {
 				t.Errorf("%s: Check = %+v, %v, want it allowed as soon as there is an heir", name, d, err)
@@ -210,7 +210,7 @@ func TestSyncCheckWaitsForNextHeir(t *testing.T) {
 
 func TestOnLostSkipsWaitForLongLostHolder(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n, _, r := scriptedNode(t, func(ring.Member, *protocol.Ask) error { return protocol.ErrPeerLost })
+		n, _, r := scriptedNode(t, func(ring.Member, *protocol.Request) error { return protocol.ErrPeerLost })
 		r.OnLost = bucket.Allow
 		check := func() time.Duration {
 			began := time.Now()
@@ -240,11 +240,11 @@ func TestHeirOfExitedHolder(t *testing.T) {
 		for _, together := range []bool{false, true} {
 			synctest.Test(t, func(t *testing.T) {
 				var began time.Time
-				n, _, r := scriptedNode(t, func(to ring.Member, a *protocol.Ask) error {
+				n, _, r := scriptedNode(t, func(to ring.Member, req *protocol.Request) error {
 					if time.Since(began) < tt.comes {
 						return refused
 					}
-					return respondAllowed(a, to)
+					return respondAllowed(req, to)
 				})
 				began, r.OnLost = time.Now(), bucket.Allow
 				ds := make(bucket.Decisions, 1)

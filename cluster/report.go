@@ -30,7 +30,7 @@ const (
 
 // Report runs the commands in q, and reports the rest. Most of the report is empty before the node
 // has joined.
-func (n *Node) Report(q Question) Report {
+func (n *Node) Report(q ReportQuery) Report {
 	defer n.guard.Catch(nil)
 	s := n.Status()
 	begunAnew := n.runCommands(commands{forget: q.Forget, unknownTotal: q.Unknown, beginAnew: q.BeginAnew})
@@ -58,7 +58,7 @@ func (n *Node) runCommands(c commands) (begunAnew int) {
 	return begunAnew
 }
 
-func (n *Node) describe(s *Status, q Question) Report {
+func (n *Node) describe(s *Status, q ReportQuery) Report {
 	r := Report{
 		Node: n.self.name, Boot: n.self.boot, Version: n.self.config.Version, Role: s.Role, Ready: s.Ready,
 		Deciding: s.Deciding, Members: len(s.Members),
@@ -141,15 +141,15 @@ func reportBucket(store *store.Store, now bucket.Instant, p ring.Partition, key 
 
 // A reportRequest is the body of an OpReport. It has one of its two parts.
 type reportRequest struct {
-	Question
+	ReportQuery
 	lookupRequest
 }
 
-// onReport serves a Question or a Lookup from another node.
-func (n *Node) onReport(a *protocol.Ask) {
+// onReport serves a ReportQuery or a Lookup from another node.
+func (n *Node) onReport(req *protocol.Request) {
 	var q reportRequest
-	if err := json.Unmarshal(a.Body, &q); err != nil {
-		a.Answer.Status, a.Answer.Reason = protocol.Invalid, "the query is not JSON: "+err.Error()
+	if err := json.Unmarshal(req.Body, &q); err != nil {
+		req.Response.Status, req.Response.Reason = protocol.Invalid, "the query is not JSON: "+err.Error()
 		return
 	}
 	var (
@@ -159,20 +159,20 @@ func (n *Node) onReport(a *protocol.Ask) {
 	if q.Lookup != nil {
 		body, err = n.onLookup(q.lookupRequest)
 	} else {
-		body, err = n.encodeReport(q.Question)
+		body, err = n.encodeReport(q.ReportQuery)
 	}
 	switch {
 	case err != nil:
-		a.Answer.Status, a.Answer.Reason = protocol.Invalid, err.Error()
+		req.Response.Status, req.Response.Reason = protocol.Invalid, err.Error()
 	case len(body) > protocol.MaxBody:
-		a.Answer.Status, a.Answer.Reason = protocol.Invalid, fmt.Sprintf("the report has %d bytes, expected at most %d", len(body), protocol.MaxBody)
+		req.Response.Status, req.Response.Reason = protocol.Invalid, fmt.Sprintf("the report has %d bytes, expected at most %d", len(body), protocol.MaxBody)
 	default:
-		a.Answer.Status, a.Answer.Holder, a.Answer.Body = protocol.Decided, n.self.name, body
+		req.Response.Status, req.Response.Holder, req.Response.Body = protocol.Decided, n.self.name, body
 	}
 }
 
 // encodeReport truncates the report to fit in a message. The next query gets the omitted events.
-func (n *Node) encodeReport(q Question) ([]byte, error) {
+func (n *Node) encodeReport(q ReportQuery) ([]byte, error) {
 	for r := n.Report(q); ; {
 		switch body, err := json.Marshal(r); {
 		case err != nil || len(body) <= protocol.MaxBody || len(r.Schedulers)+len(r.Hot) == 0 && len(r.Events) <= 1:
@@ -204,10 +204,10 @@ func halveSchedulers(all []schedule.Stats) []schedule.Stats {
 	return all
 }
 
-// Reports queries all members, including this one, with q's Question for each. Results are sorted
+// Reports queries all members, including this one, with q's ReportQuery for each. Results are sorted
 // by ID. A report has an Err after half a second without a response, or if ctx ends. It returns
 // ErrNotReady before the node has joined.
-func (n *Node) Reports(ctx context.Context, q func(ring.Member) Question) (_ []Report, err error) {
+func (n *Node) Reports(ctx context.Context, q func(ring.Member) ReportQuery) (_ []Report, err error) {
 	defer n.guard.Catch(&err)
 	v := n.peers.View()
 	if v == nil {
@@ -227,7 +227,7 @@ func (n *Node) Reports(ctx context.Context, q func(ring.Member) Question) (_ []R
 	return reports, nil
 }
 
-func (f *forwarder) requestReport(ctx context.Context, m *peers.Member, q Question) Report {
+func (f *forwarder) requestReport(ctx context.Context, m *peers.Member, q ReportQuery) Report {
 	var r Report
 	if isSilent, err := f.callJSON(ctx, m, q, &r); err != nil {
 		return Report{Node: m.ID, Role: roleOf(m.Member), Policy: telemetry.PolicyHash(m.Policy), Err: err.Error(), Silent: isSilent}
@@ -245,18 +245,18 @@ func (f *forwarder) callJSON(ctx context.Context, m *peers.Member, request, resp
 	if len(body) > protocol.MaxBody {
 		return true, fmt.Errorf("the query has %d bytes, expected at most %d", len(body), protocol.MaxBody)
 	}
-	ask := f.peers.NewAsk(protocol.OpReport)
-	ask.Body, ask.Wait = body, reportWait
-	m.Conn.Ask(ask)
-	if err := awaitAsk(ctx, ask); err != nil {
-		return true, err // the transport still uses the Ask
+	req := f.peers.NewRequest(protocol.OpReport)
+	req.Body, req.Wait = body, reportWait
+	m.Conn.Send(req)
+	if err := awaitRequest(ctx, req); err != nil {
+		return true, err // the transport still uses the Request
 	}
-	defer f.peers.ReleaseAsk(ask)
+	defer f.peers.ReleaseRequest(req)
 	switch {
-	case ask.Err != nil:
-		return true, ask.Err
-	case ask.Answer.Status != protocol.Decided:
-		return false, fmt.Errorf("its version does not support reports: %s", ask.Answer.Reason)
+	case req.Err != nil:
+		return true, req.Err
+	case req.Response.Status != protocol.Decided:
+		return false, fmt.Errorf("its version does not support reports: %s", req.Response.Reason)
 	}
-	return true, json.Unmarshal(ask.Answer.Body, response)
+	return true, json.Unmarshal(req.Response.Body, response)
 }

@@ -18,14 +18,14 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// A Question selects the optional parts of a node's Report, and travels as a peer request (Ask).
+// A ReportQuery selects the optional parts of a node's Report, and travels as a peer request.
 // Follow(n) streams events, starting n in the past. Partitions arrive as new (Founded), by handoff
 // (TakenIn), or by failover with a replica (Promoted) or without (Cold). A turn is the scheduler's
 // permission to run one call.
 
-func reports(t *testing.T, n *cluster.Node, q cluster.Question) []cluster.Report {
+func reports(t *testing.T, n *cluster.Node, q cluster.ReportQuery) []cluster.Report {
 	t.Helper()
-	all, err := n.Reports(context.Background(), func(ring.Member) cluster.Question { return q })
+	all, err := n.Reports(context.Background(), func(ring.Member) cluster.ReportQuery { return q })
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -51,7 +51,7 @@ func TestReports(t *testing.T) {
 			}
 		}
 		for _, asked := range c.Names() {
-			all := reports(t, c.Node(asked), cluster.Question{Holds: true})
+			all := reports(t, c.Node(asked), cluster.ReportQuery{Holds: true})
 			held, allowed, denied := 0, uint64(0), uint64(0)
 			var once []byte
 			for _, r := range all {
@@ -86,7 +86,7 @@ func TestReportOfUnreachableMemberTimesOut(t *testing.T) {
 		c := clustertest.Start(t, "a", "b", "c")
 		c.Cut("c")
 		began := time.Now()
-		all := reports(t, c.Node("a"), cluster.Question{})
+		all := reports(t, c.Node("a"), cluster.ReportQuery{})
 		if took := time.Since(began); took > time.Second {
 			t.Errorf("it took %v", took)
 		}
@@ -172,7 +172,7 @@ func TestKeyReport(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a", "b", "c")
 		const key = "tenant:42"
-		for _, r := range reports(t, c.Node("a"), cluster.Question{Key: key}) {
+		for _, r := range reports(t, c.Node("a"), cluster.ReportQuery{Key: key}) {
 			if r.Key == nil || r.Key.Bucket != nil || len(r.Key.Seen) != 0 {
 				t.Errorf("%s knows of a key that nobody checked: %+v", r.Node, r.Key)
 			}
@@ -181,7 +181,7 @@ func TestKeyReport(t *testing.T) {
 			t.Fatalf("%d of 10 spent", got)
 		}
 		holder, seen, denials := 0, 0, 0
-		for _, r := range reports(t, c.Node("a"), cluster.Question{Key: key}) {
+		for _, r := range reports(t, c.Node("a"), cluster.ReportQuery{Key: key}) {
 			if r.Key.Holds {
 				holder++
 				if b := r.Key.Bucket; b == nil || b.Limit != "quota 10" || b.Level != 0 || b.Burst != 10 {
@@ -206,7 +206,7 @@ func TestKeyReport(t *testing.T) {
 		}
 		time.Sleep(20 * time.Second)
 		c.Spend(key, limit(t, "quota 10"), 3)
-		for _, r := range reports(t, c.Node("a"), cluster.Question{Key: key}) {
+		for _, r := range reports(t, c.Node("a"), cluster.ReportQuery{Key: key}) {
 			if len(r.Key.Seen) != 0 {
 				t.Errorf("%s kept decisions long after somebody looked", r.Node)
 			}
@@ -241,7 +241,7 @@ func TestHotKeys(t *testing.T) {
 			time.Sleep(20 * time.Millisecond)
 		}
 		rates := map[string]float64{}
-		for _, r := range reports(t, c.Node("a"), cluster.Question{Hot: 50}) {
+		for _, r := range reports(t, c.Node("a"), cluster.ReportQuery{Hot: 50}) {
 			for _, h := range r.Hot {
 				rates[h.Key] += h.Rate
 			}
@@ -264,10 +264,10 @@ func TestReportBounds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a")
 		a := c.Node("a")
-		asks := []protocol.Ask{{Op: protocol.OpReport, Body: []byte("tell me")}}
-		a.Answer("b", asks)
-		if asks[0].Answer.Status != protocol.Invalid || !strings.Contains(asks[0].Answer.Reason, "not JSON") {
-			t.Errorf("response to nonsense: %+v", asks[0].Answer)
+		reqs := []protocol.Request{{Op: protocol.OpReport, Body: []byte("tell me")}}
+		a.Handle("b", reqs)
+		if reqs[0].Response.Status != protocol.Invalid || !strings.Contains(reqs[0].Response.Reason, "not JSON") {
+			t.Errorf("response to nonsense: %+v", reqs[0].Response)
 		}
 		for range 2 {
 			for i := range 100 {
@@ -280,15 +280,15 @@ func TestReportBounds(t *testing.T) {
 			}
 			time.Sleep(2 * time.Second)
 		}
-		body, err := json.Marshal(cluster.Question{Hot: 1 << 30})
+		body, err := json.Marshal(cluster.ReportQuery{Hot: 1 << 30})
 		if err != nil {
 			t.Fatal(err)
 		}
-		asks = []protocol.Ask{{Op: protocol.OpReport, Body: body}}
-		a.Answer("b", asks)
+		reqs = []protocol.Request{{Op: protocol.OpReport, Body: body}}
+		a.Handle("b", reqs)
 		var r cluster.Report
-		if err := json.Unmarshal(asks[0].Answer.Body, &r); err != nil || len(asks[0].Answer.Body) > protocol.MaxBody || len(r.Hot) < 20 {
-			t.Errorf("a report of %d bytes with %d hot keys: %v, %s", len(asks[0].Answer.Body), len(r.Hot), err, asks[0].Answer.Reason)
+		if err := json.Unmarshal(reqs[0].Response.Body, &r); err != nil || len(reqs[0].Response.Body) > protocol.MaxBody || len(r.Hot) < 20 {
+			t.Errorf("a report of %d bytes with %d hot keys: %v, %s", len(reqs[0].Response.Body), len(r.Hot), err, reqs[0].Response.Reason)
 		}
 	})
 }
@@ -312,11 +312,11 @@ func TestReportOfLargeScheduler(t *testing.T) {
 			}
 			turn.Done([]int64{1})
 		}
-		asks := []protocol.Ask{{Op: protocol.OpReport, Body: []byte(`{"schedulers":true}`)}}
-		a.Answer("b", asks)
+		reqs := []protocol.Request{{Op: protocol.OpReport, Body: []byte(`{"schedulers":true}`)}}
+		a.Handle("b", reqs)
 		var r cluster.Report
-		if err := json.Unmarshal(asks[0].Answer.Body, &r); err != nil || len(r.Schedulers) != 1 {
-			t.Fatalf("a report with %d schedulers: %v, %s", len(r.Schedulers), err, asks[0].Answer.Reason)
+		if err := json.Unmarshal(reqs[0].Response.Body, &r); err != nil || len(r.Schedulers) != 1 {
+			t.Fatalf("a report with %d schedulers: %v, %s", len(r.Schedulers), err, reqs[0].Response.Reason)
 		}
 		if s := r.Schedulers[0]; s.Served != 400 || len(s.Instances) != 10 {
 			t.Errorf("%d calls and %d instances, expected 400 and 10", s.Served, len(s.Instances))

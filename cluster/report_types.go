@@ -8,9 +8,9 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// A Question selects the optional parts of a Report. Forget, BeginAnew and Unknown are commands
+// A ReportQuery selects the optional parts of a Report. Forget, BeginAnew and Unknown are commands
 // that change the node.
-type Question struct {
+type ReportQuery struct {
 	// Hot is how many of the hottest keys to report, 0 to 100.
 	Hot int `json:"hot,omitempty"`
 
@@ -67,7 +67,7 @@ type Report struct {
 	Decisions  Decisions     `json:"decisions"`
 
 	Unknown   int `json:"unknown,omitempty"`    // held partitions whose spend is lost
-	BegunAnew int `json:"begun_anew,omitempty"` // those that Question.BeginAnew wrote off
+	BegunAnew int `json:"begun_anew,omitempty"` // those that ReportQuery.BeginAnew wrote off
 
 	SteppedDown  bool `json:"stepped_down,omitempty"`  // it holds no keys because of its disk or a broken link
 	JournalFails bool `json:"journal_fails,omitempty"` // it cannot write its journal
@@ -109,7 +109,7 @@ type KeyReport struct {
 	Denial *DenialReport `json:"denial,omitempty"`
 
 	// Seen has this node's last 64 decisions while the key was watched, oldest first.
-	Seen []Sight `json:"seen,omitempty"`
+	Seen []WatchedDecision `json:"seen,omitempty"`
 }
 
 // A BucketReport is the level of a bucket.

@@ -43,22 +43,22 @@ type resetCall struct {
 	holder *holder
 }
 
-// deliver applies r at the holder of its key, locally or with a peer request (Ask).
+// deliver applies r at the holder of its key, locally or with a peer request.
 func (r *resetCall) deliver(ctx context.Context) error {
 	h, key := r.holder, r.Request.Key
 	for budget := h.forwarder.newRetryBudget(ctx, h.self.now()); ; {
-		a := h.peers.NewAsk(protocol.OpReset)
-		a.Checks = append(a.Checks, r.Check)
-		switch err := h.forwarder.forwardToHolder(ctx, a, r.Partition, &budget); {
+		req := h.peers.NewRequest(protocol.OpReset)
+		req.Checks = append(req.Checks, r.Check)
+		switch err := h.forwarder.forwardToHolder(ctx, req, r.Partition, &budget); {
 		case err == nil:
-			err = r.replicaError(ctx, a.Answer.Failure)
+			err = r.replicaError(ctx, req.Response.Failure)
 			h.awaitInvalidation(ctx, h.invalidateDenials(r.Partition, key)) // the holder also drops the denials, but does not wait
 			return err
 		case !errors.Is(err, errLocalHolder):
 			h.denials.Invalidate(h.self.now(), key)
 			return err
 		}
-		h.peers.ReleaseAsk(a)
+		h.peers.ReleaseRequest(req)
 		if err := r.applyLocal(ctx, budget.deadline); !errors.Is(err, store.ErrMoved) {
 			return err
 		}

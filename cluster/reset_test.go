@@ -23,7 +23,7 @@ func atHolderAndElsewhere(t *testing.T, test func(t *testing.T, f *budgetCluster
 				f := startBudgetCluster(t, "a", "b", "c")
 				f.Net.SetLatency(time.Millisecond)
 				key := f.KeyAt("b", "k")
-				place, err := f.Node("b").Where(key)
+				place, err := f.Node("b").Locate(key)
 				if err != nil {
 					t.Fatal(err)
 				}

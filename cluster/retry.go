@@ -251,7 +251,7 @@ func (mc *multiCheck) awaitNextRound(ctx context.Context) bool {
 	var late *group
 	var finished <-chan struct{}
 	if i := slices.IndexFunc(mc.groups, func(g group) bool { return g.state == stateSent }); i >= 0 {
-		late, finished = &mc.groups[i], mc.groups[i].ask.Finished()
+		late, finished = &mc.groups[i], mc.groups[i].request.Finished()
 	}
 	began := mc.checker.self.now()
 	mayRetry, isFinished := mc.checker.forwarder.backOff(ctx, &mc.budget, finished)

@@ -76,16 +76,16 @@ func (b *retryBudget) extendSoftDeadline(end bucket.Instant) {
 	b.softDeadline = min(max(b.softDeadline, end), b.deadline)
 }
 
-// slowPeerWait returns how long a peer request (Ask) waits for a member that is slow but not
+// slowPeerWait returns how long a peer request waits for a member that is slow but not
 // silent.
 func (f *forwarder) slowPeerWait() time.Duration { return max(f.self.config.PeerWait, timing.MoveWait) }
 
-// setWaits sets q's timeouts: for a silent peer (Wait), a slow one (Most), and overall (Patience).
-func (f *forwarder) setWaits(q *protocol.Ask, now bucket.Instant, budget *retryBudget) {
+// setWaits sets q's timeouts: for a silent peer (Wait), a slow one (MaxWait), and overall (Timeout).
+func (f *forwarder) setWaits(q *protocol.Request, now bucket.Instant, budget *retryBudget) {
 	left := max(budget.deadline.Sub(now), 1)
-	q.Wait, q.Most = min(f.self.config.PeerWait, left), min(f.slowPeerWait(), left)
+	q.Wait, q.MaxWait = min(f.self.config.PeerWait, left), min(f.slowPeerWait(), left)
 	if budget.waitsForSilent {
-		q.Patience = left
+		q.Timeout = left
 	}
 }
 

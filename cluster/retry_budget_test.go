@@ -12,7 +12,7 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// A forwarded request (Ask) has two timeouts: Wait for a silent peer, and Most for a slow but live
+// A forwarded request has two timeouts: Wait for a silent peer, and MaxWait for a slow but live
 // one. An undecided check is rejected because no holder confirmed it in time, not because of its
 // limit.
 
@@ -25,12 +25,12 @@ func TestForwardTimeouts(t *testing.T) {
 			{400 * time.Millisecond, wait, 350 * time.Millisecond},
 			{40 * time.Millisecond, 35 * time.Millisecond, 35 * time.Millisecond},
 		} {
-			n, s, r := scriptedNode(t, func(to ring.Member, a *protocol.Ask) error {
-				if a.Wait != tt.wait || a.Most != tt.most {
+			n, s, r := scriptedNode(t, func(to ring.Member, req *protocol.Request) error {
+				if req.Wait != tt.wait || req.MaxWait != tt.most {
 					t.Errorf("with %v left the peer was given Wait %v and Most %v, want %v and %v",
-						tt.deadline, a.Wait, a.Most, tt.wait, tt.most)
+						tt.deadline, req.Wait, req.MaxWait, tt.wait, tt.most)
 				}
-				return respondAllowed(a, to)
+				return respondAllowed(req, to)
 			})
 			ctx, cancel := context.WithTimeout(context.Background(), tt.deadline)
 			if _, err := n.Check(ctx, r); err != nil {
@@ -50,16 +50,16 @@ func TestForwardTimeouts(t *testing.T) {
 func TestSlowRedirectLeavesNextHopFullTimeout(t *testing.T) {
 	for _, takes := range []time.Duration{200 * time.Millisecond, 480 * time.Millisecond, timing.MoveWait} {
 		synctest.Test(t, func(t *testing.T) {
-			n, s, r := scriptedNode(t, func(to ring.Member, a *protocol.Ask) error {
+			n, s, r := scriptedNode(t, func(to ring.Member, req *protocol.Request) error {
 				if to == "c" {
-					if a.Wait != 50*time.Millisecond || a.Most != timing.MoveWait {
+					if req.Wait != 50*time.Millisecond || req.MaxWait != timing.MoveWait {
 						t.Errorf("after %v the next one was given Wait %v and Most %v, want 50ms and %v",
-							takes, a.Wait, a.Most, timing.MoveWait)
+							takes, req.Wait, req.MaxWait, timing.MoveWait)
 					}
-					return respondAllowed(a, to)
+					return respondAllowed(req, to)
 				}
 				time.Sleep(takes)
-				a.Answer = protocol.Answer{Status: protocol.NotHolder, Holder: "c", Term: 9}
+				req.Response = protocol.Response{Status: protocol.NotHolder, Holder: "c", Term: 9}
 				return nil
 			})
 			r.OnLost = bucket.Allow
@@ -77,8 +77,8 @@ func TestUndecided(t *testing.T) {
 	for _, tt := range []struct{ deadline, took time.Duration }{{time.Hour, 5 * time.Second}, {time.Second, 875 * time.Millisecond}} {
 		for _, rule := range []bucket.OnLost{bucket.Share, bucket.Deny} {
 			synctest.Test(t, func(t *testing.T) {
-				n, s, r := scriptedNode(t, func(to ring.Member, a *protocol.Ask) error {
-					a.Answer = protocol.Answer{Status: protocol.NotHolder, Holder: to, Term: 9}
+				n, s, r := scriptedNode(t, func(to ring.Member, req *protocol.Request) error {
+					req.Response = protocol.Response{Status: protocol.NotHolder, Holder: to, Term: 9}
 					return nil
 				})
 				r.Limit, r.OnLost = limitOf(t, "10/d"), rule
@@ -102,12 +102,12 @@ func TestUndecided(t *testing.T) {
 func TestHolderArrivesJustBeforeDeadline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var began time.Time
-		n, _, r := scriptedNode(t, func(to ring.Member, a *protocol.Ask) error {
+		n, _, r := scriptedNode(t, func(to ring.Member, req *protocol.Request) error {
 			if time.Since(began) < timing.HolderWait-2*timing.PeerWait {
-				a.Answer = protocol.Answer{Status: protocol.NotHolder, Holder: to, Term: 9}
+				req.Response = protocol.Response{Status: protocol.NotHolder, Holder: to, Term: 9}
 				return nil
 			}
-			return respondAllowed(a, to)
+			return respondAllowed(req, to)
 		})
 		r.OnLost = bucket.Deny
 		for range 10 { // backoffs are random
@@ -128,14 +128,14 @@ func TestMovingPartition(t *testing.T) {
 	}{{bucket.Allow, timing.MoveWait, timing.MoveWait}, {bucket.Deny, arrives, arrives + 2*maxBackoffStep}} {
 		synctest.Test(t, func(t *testing.T) {
 			var began time.Time
-			n, _, r := scriptedNode(t, func(to ring.Member, a *protocol.Ask) error {
+			n, _, r := scriptedNode(t, func(to ring.Member, req *protocol.Request) error {
 				switch {
 				case to == "b":
-					a.Answer = protocol.Answer{Status: protocol.NotHolder, Holder: "c", Term: 9}
+					req.Response = protocol.Response{Status: protocol.NotHolder, Holder: "c", Term: 9}
 				case time.Since(began) < arrives:
-					a.Answer = protocol.Answer{Status: protocol.NotHolder, Term: 8}
+					req.Response = protocol.Response{Status: protocol.NotHolder, Term: 8}
 				default:
-					return respondAllowed(a, to)
+					return respondAllowed(req, to)
 				}
 				return nil
 			})
@@ -151,7 +151,7 @@ func TestMovingPartition(t *testing.T) {
 
 func TestWaitingIsBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n, _, r := scriptedNode(t, func(_ ring.Member, a *protocol.Ask) error { a.Unsent = true; return protocol.ErrPeerSilent })
+		n, _, r := scriptedNode(t, func(_ ring.Member, req *protocol.Request) error { req.Unsent = true; return protocol.ErrPeerSilent })
 		n.peers.Waiters().Count.Store(maxWaiting - 1)
 		go func() { _, _ = n.Check(t.Context(), r) }()
 		synctest.Wait()
@@ -168,7 +168,7 @@ func TestWaitingIsBounded(t *testing.T) {
 
 func TestRetriesSlowDownWithRoundTrips(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n, s, r := scriptedNode(t, func(to ring.Member, a *protocol.Ask) error { return respondNotHolder(a, to) })
+		n, s, r := scriptedNode(t, func(to ring.Member, req *protocol.Request) error { return respondNotHolder(req, to) })
 		n.peers.SetSlowRoundTrip(2500 * time.Millisecond)
 		if d, err := n.Check(t.Context(), r); err != nil || !d.Undecided || s.requestCount() > 16 {
 			t.Errorf("Check = %+v, %v after %d requests; want it undecided after at most 16", d, err, s.requestCount())

@@ -25,10 +25,10 @@ type group struct {
 	overtakesRefund bool // an earlier refund is still queued, so a denial is uncertain
 
 	// Only in remote groups.
-	ask        *protocol.Ask
+	request    *protocol.Request
 	sent       bucket.Instant
-	isFinished bool                                     // the peer request, ask, is done
-	onEnd      func(s protocol.AnswerStatus, err error) // from Config.Trace; may be nil
+	isFinished bool                                       // the peer request is done
+	onEnd      func(s protocol.ResponseStatus, err error) // from Config.Trace; may be nil
 
 	holds []store.Hold // only in the local group
 }
@@ -108,7 +108,7 @@ func (mc *multiCheck) place(i int, previous ring.Member, rejection peers.Rejecti
 func (mc *multiCheck) clearGroup(g *group) {
 	mc.closeHold(g)
 	if g.isFinished {
-		mc.checker.peers.ReleaseAsk(g.ask)
+		mc.checker.peers.ReleaseRequest(g.request)
 	}
 	*g = group{reqs: g.reqs[:0]}
 }
@@ -128,7 +128,7 @@ func (mc *multiCheck) closeHold(g *group) {
 }
 
 // endTrace calls Config.Trace's callback, at most once.
-func (g *group) endTrace(s protocol.AnswerStatus, err error) {
+func (g *group) endTrace(s protocol.ResponseStatus, err error) {
 	if g.onEnd != nil {
 		g.onEnd(s, err)
 		g.onEnd = nil

@@ -21,7 +21,7 @@ import (
 func requestsAtB(n *Node, r bucket.Request, count int) (all []bucket.Request) {
 	for i := 0; len(all) < count; i++ {
 		r.Key = fmt.Sprint("waiting/", i)
-		if place, err := n.Where(r.Key); err == nil && place.Holder == "b" {
+		if place, err := n.Locate(r.Key); err == nil && place.Holder == "b" {
 			all = append(all, r)
 		}
 	}
@@ -45,8 +45,8 @@ func checkEvery(t *testing.T, n *Node, interval time.Duration, all []bucket.Requ
 	checks.Wait()
 }
 
-func respondNotHolder(a *protocol.Ask, to ring.Member) error {
-	a.Answer = protocol.Answer{Status: protocol.NotHolder, Holder: to, Term: 9}
+func respondNotHolder(req *protocol.Request, to ring.Member) error {
+	req.Response = protocol.Response{Status: protocol.NotHolder, Holder: to, Term: 9}
 	return nil
 }
 
@@ -54,7 +54,7 @@ func respondNotHolder(a *protocol.Ask, to ring.Member) error {
 func TestWaitingChecksShareOneProbe(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const count = 500
-		n, s, r := scriptedNode(t, func(to ring.Member, a *protocol.Ask) error { return respondNotHolder(a, to) })
+		n, s, r := scriptedNode(t, func(to ring.Member, req *protocol.Request) error { return respondNotHolder(req, to) })
 		began := time.Now()
 		checkEvery(t, n, 4*time.Millisecond, requestsAtB(n, r, count), func(d bucket.Decision) {
 			if !d.Undecided {
@@ -73,15 +73,15 @@ func TestProbeReleasesParkedChecks(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				var recovers time.Time
-				n, _, r := scriptedNode(t, func(to ring.Member, a *protocol.Ask) error {
+				n, _, r := scriptedNode(t, func(to ring.Member, req *protocol.Request) error {
 					switch {
 					case time.Now().Before(recovers):
-						return respondNotHolder(a, to)
+						return respondNotHolder(req, to)
 					case to != successor:
-						a.Answer = protocol.Answer{Status: protocol.NotHolder, Holder: successor, Term: 10}
+						req.Response = protocol.Response{Status: protocol.NotHolder, Holder: successor, Term: 10}
 						return nil
 					}
-					return respondAllowed(a, to)
+					return respondAllowed(req, to)
 				})
 				recovers = time.Now().Add(2 * time.Second)
 				checkEvery(t, n, 5*time.Millisecond, requestsAtB(n, r, 398), func(d bucket.Decision) {
@@ -99,11 +99,11 @@ func TestParkedCheckRetriesBeforeGivingUp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var lucky string
 		var arrives time.Time
-		n, _, r := scriptedNode(t, func(to ring.Member, a *protocol.Ask) error {
-			if a.Checks[0].Request.Key == lucky && time.Now().After(arrives) {
-				return respondAllowed(a, to)
+		n, _, r := scriptedNode(t, func(to ring.Member, req *protocol.Request) error {
+			if req.Checks[0].Request.Key == lucky && time.Now().After(arrives) {
+				return respondAllowed(req, to)
 			}
-			return respondNotHolder(a, to)
+			return respondNotHolder(req, to)
 		})
 		all := requestsAtB(n, r, 300)
 		lucky, arrives = all[0].Key, time.Now().Add(4*time.Second)
@@ -126,14 +126,14 @@ func TestParkedChecksRetryAfterViewChange(t *testing.T) {
 		var changes time.Time
 		var mu sync.Mutex
 		awaited := map[string]bool{} // guarded by mu
-		n, _, r := scriptedNode(t, func(to ring.Member, a *protocol.Ask) error {
-			_ = respondNotHolder(a, to)
+		n, _, r := scriptedNode(t, func(to ring.Member, req *protocol.Request) error {
+			_ = respondNotHolder(req, to)
 			if since := time.Since(changes); since > 0 {
-				a.Answer.Epoch = 1
+				req.Response.Epoch = 1
 				mu.Lock()
 				defer mu.Unlock()
 				if since < 4*maxBackoffStep {
-					awaited[a.Checks[0].Request.Key] = true
+					awaited[req.Checks[0].Request.Key] = true
 				}
 			}
 			return nil

@@ -12,14 +12,14 @@ import (
 )
 
 // A check that fails must return the tokens that it has taken. A group, its requests to one holder,
-// can be refunded if it has a hold: an ID that the peer request (Ask) gave the charge.
+// can be refunded if it has a hold: an ID that the peer request gave the charge.
 
 // rollBack refunds all charges, including uncertain ones, and waits for the holders that are not
 // late. holds.Refunds retries unconfirmed refunds, at whichever member then holds the partition.
 func (mc *multiCheck) rollBack(ctx context.Context) {
 	type sentRefund struct {
-		g   *group
-		ask *protocol.Ask
+		g       *group
+		request *protocol.Request
 	}
 	var replicas []replica
 	sent := make([]sentRefund, 0, len(mc.groups))
@@ -28,7 +28,7 @@ func (mc *multiCheck) rollBack(ctx context.Context) {
 		case g.state == stateSent:
 			mc.abandon(g)
 		case g.hold == 0:
-		case g.ask != nil:
+		case g.request != nil:
 			sent = append(sent, sentRefund{g, mc.sendRefund(g)})
 		case mc.checker.holder.refundLocal(mc.checker.self.now(), holds.ID{From: mc.checker.self.name, Number: g.hold},
 			mc.appendChecks(nil, g), g.holds):
@@ -46,37 +46,37 @@ func (mc *multiCheck) rollBack(ctx context.Context) {
 		mc.checker.holder.replicateAll(ctx, replicas)
 	}
 	for _, r := range sent {
-		if awaitAsk(ctx, r.ask) != nil {
+		if awaitRequest(ctx, r.request) != nil {
 			mc.refundLater(r.g) // the outcome is unknown
 			continue
 		}
-		if mc.checker.peers.Classify(r.g.m, r.ask) == peers.Decided {
+		if mc.checker.peers.Classify(r.g.m, r.request) == peers.Decided {
 			mc.onRefunded(r.g)
 		} else {
 			mc.refundLater(r.g)
 		}
-		mc.checker.peers.ReleaseAsk(r.ask)
+		mc.checker.peers.ReleaseRequest(r.request)
 	}
 	for i := range mc.groups {
 		mc.closeHold(&mc.groups[i])
 	}
 }
 
-// abandon stops waiting for g's Ask. The holder may still execute it, so a hold gets a refund.
+// abandon stops waiting for g's Request. The holder may still execute it, so a hold gets a refund.
 func (mc *multiCheck) abandon(g *group) {
 	g.endTrace(protocol.Decided, protocol.ErrPeerSilent)
 	mc.refundLater(g)
 	mc.closeHold(g)
-	g.state, g.ask, g.isFinished, mc.needsHolds = stateUndecided, nil, false, true
+	g.state, g.request, g.isFinished, mc.needsHolds = stateUndecided, nil, false, true
 }
 
-func (mc *multiCheck) sendRefund(g *group) *protocol.Ask {
-	a := mc.checker.peers.NewAsk(protocol.OpRefund)
-	mc.checker.forwarder.setWaits(a, mc.checker.self.now(), &retryBudget{deadline: mc.budget.deadline})
-	a.Hold, a.Epoch = g.hold, mc.v.Table.Epoch()
-	a.Checks = mc.appendChecks(a.Checks, g)
-	g.m.Conn.Ask(a)
-	return a
+func (mc *multiCheck) sendRefund(g *group) *protocol.Request {
+	req := mc.checker.peers.NewRequest(protocol.OpRefund)
+	mc.checker.forwarder.setWaits(req, mc.checker.self.now(), &retryBudget{deadline: mc.budget.deadline})
+	req.Hold, req.Epoch = g.hold, mc.v.Table.Epoch()
+	req.Checks = mc.appendChecks(req.Checks, g)
+	g.m.Conn.Send(req)
+	return req
 }
 
 // refundLater retries the refund of g's hold in the background. Without a hold, any charge stays,
@@ -106,22 +106,22 @@ func (h *holder) sendQueuedRefund(to ring.Member, r *holds.Refund) (await func(c
 				h.refundLocal(now, holds.ID{From: to, Number: r.Hold}, []protocol.Check{r.Check}, r.Local)
 		}
 	}
-	a, m, sent := h.peers.NewAsk(protocol.OpRefund), v.Member(to), h.self.now()
-	a.Hold, a.Epoch, a.Wait, a.Most = r.Hold, v.Table.Epoch(), h.self.config.PeerWait, timing.MoveWait
-	a.Checks = append(a.Checks, r.Check)
+	req, m, sent := h.peers.NewRequest(protocol.OpRefund), v.Member(to), h.self.now()
+	req.Hold, req.Epoch, req.Wait, req.MaxWait = r.Hold, v.Table.Epoch(), h.self.config.PeerWait, timing.MoveWait
+	req.Checks = append(req.Checks, r.Check)
 	if r.Check.Request.Durability == bucket.Sync {
-		a.Patience = timing.MaxAttempt // it may be queued behind takes that wait for their heir
+		req.Timeout = timing.MaxAttempt // it may be queued behind takes that wait for their heir
 	}
-	m.Conn.Ask(a)
+	m.Conn.Send(req)
 	return func(ctx context.Context) bool {
-		return h.forwarder.awaitSlowAsk(ctx, m, a, sent, m.IsHealthyPeer) && h.forwarder.onRefundResponse(m, a, sent)
+		return h.forwarder.awaitSlowRequest(ctx, m, req, sent, m.IsHealthyPeer) && h.forwarder.onRefundResponse(m, req, sent)
 	}
 }
 
 // onRefundResponse reports whether m's response completes the refund, and releases q. It learns
 // from a redirect.
-func (f *forwarder) onRefundResponse(m *peers.Member, q *protocol.Ask, sent bucket.Instant) bool {
-	defer f.peers.ReleaseAsk(q)
+func (f *forwarder) onRefundResponse(m *peers.Member, q *protocol.Request, sent bucket.Instant) bool {
+	defer f.peers.ReleaseRequest(q)
 	reply := f.peers.Classify(m, q)
 	if reply == peers.NotHolder {
 		f.onNotHolder(m.ID, q, "")

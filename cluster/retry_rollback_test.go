@@ -20,13 +20,13 @@ import (
 // one resend; until then the take is open.
 func TestRefundIsRepeatedForInquiry(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n, s, r := scriptedNode(t, func(to ring.Member, a *protocol.Ask) error { return respondAllowed(a, to) })
+		n, s, r := scriptedNode(t, func(to ring.Member, req *protocol.Request) error { return respondAllowed(req, to) })
 		done := holds.Refund{Hold: 7, Check: protocol.Check{Partition: n.peers.View().Table.Partition(ring.Hash(r.Key)), Request: r}}
 		n.refunds.Confirm(n.self.now(), done)
 		if n.refunds.MayRefund(r.Key, 7) {
 			t.Error("a refund that the holder has confirmed counts as open")
 		}
-		n.driver.Step(func(c *core.Core, _ bucket.Instant) { c.Learn(done.Check.Partition, "c", 9) })
+		n.driver.Step(func(c *core.Core, _ bucket.Instant) { c.RecordRedirect(done.Check.Partition, "c", 9) })
 		if !n.refunds.MayRefund(r.Key, 7) || n.refunds.MayRefund(r.Key, 6) {
 			t.Error("with another holder, want the hold 7 open, and no earlier one")
 		}

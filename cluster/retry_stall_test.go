@@ -17,8 +17,8 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// A take is a forwarded charge. If its request (Ask) has a Hold ID, it can be rolled back for
-// store.HoldFor. Wait and Most are timeouts. An undecided check is rejected because no holder
+// A take is a forwarded charge. If its request has a Hold ID, it can be rolled back for
+// store.HoldFor. Wait and MaxWait are timeouts. An undecided check is rejected because no holder
 // confirmed it in time, not because of its limit.
 
 // A lossyTransport loses the response to the first take that can be refunded.
@@ -36,17 +36,17 @@ type lossyPeer struct {
 	hasLost *atomic.Bool
 }
 
-func (p lossyPeer) Ask(a *protocol.Ask) {
-	if a.Op != protocol.OpTake || a.Hold == 0 || p.hasLost.Swap(true) {
-		p.Peer.Ask(a)
+func (p lossyPeer) Send(req *protocol.Request) {
+	if req.Op != protocol.OpTake || req.Hold == 0 || p.hasLost.Swap(true) {
+		p.Peer.Send(req)
 		return
 	}
-	sent := protocol.NewAsk()
-	sent.Op, sent.Checks, sent.Hold, sent.Epoch, sent.Wait, sent.Most = a.Op, slices.Clone(a.Checks), a.Hold, a.Epoch, a.Wait, a.Most
-	p.Peer.Ask(sent)
+	sent := protocol.NewRequest()
+	sent.Op, sent.Checks, sent.Hold, sent.Epoch, sent.Wait, sent.MaxWait = req.Op, slices.Clone(req.Checks), req.Hold, req.Epoch, req.Wait, req.MaxWait
+	p.Peer.Send(sent)
 	go func() {
 		<-sent.Finished()
-		a.Done(protocol.ErrPeerLost)
+		req.Done(protocol.ErrPeerLost)
 	}()
 }
 
@@ -66,7 +66,7 @@ func TestStalledCheckIsChargedOnce(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				var hasLost, hasStalled atomic.Bool
-				stall := func(_ protocol.AnswerStatus, err error) {
+				stall := func(_ protocol.ResponseStatus, err error) {
 					if err != nil && !hasStalled.Swap(true) {
 						time.Sleep(tc.stall)
 					}
@@ -80,7 +80,7 @@ func TestStalledCheckIsChargedOnce(t *testing.T) {
 						return lossyTransport{wires.Transport(host), &hasLost}
 					},
 					Config: func(c *cluster.Config) {
-						c.Trace = func(context.Context, cluster.Hop) func(protocol.AnswerStatus, error) { return stall }
+						c.Trace = func(context.Context, cluster.Hop) func(protocol.ResponseStatus, error) { return stall }
 					},
 				}, "a", "b", "c")
 				time.Sleep(time.Second) // for replication

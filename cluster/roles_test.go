@@ -101,14 +101,14 @@ func TestGatewayChurnAffectsNeitherRingNorQuorum(t *testing.T) {
 	testtier.Slow(t)
 	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.StartWith(t, roles(), "a", "b", "c")
-		before, err := c.Node("a").Where("user")
+		before, err := c.Node("a").Locate("user")
 		if err != nil {
 			t.Fatal(err)
 		}
 		epoch := c.Node("a").Status().Epoch
 		same := func(what string) {
 			t.Helper()
-			if now, err := c.Node("a").Where("user"); err != nil || now != before || c.Node("a").Status().Epoch != epoch {
+			if now, err := c.Node("a").Locate("user"); err != nil || now != before || c.Node("a").Status().Epoch != epoch {
 				t.Errorf("after gateways %s: %+v, %v, was %+v; epoch %s, was %s", what, now, err, before, c.Node("a").Status().Epoch, epoch)
 			}
 		}
@@ -164,7 +164,7 @@ func TestGatewaysAlone(t *testing.T) {
 			if err := g.Reset(context.Background(), "user"); err == nil {
 				t.Errorf("%s.Reset without a holder succeeds", name)
 			}
-			if place, err := g.Where("user"); err != nil || place.Target != "" || place.Holder != "" || place.Heir != "" {
+			if place, err := g.Locate("user"); err != nil || place.Target != "" || place.Holder != "" || place.Heir != "" {
 				t.Errorf("%s.Where = %+v, %v; want nobody", name, place, err)
 			}
 		}

@@ -51,7 +51,7 @@ func (s schedulerNetwork) Holder(key string) (string, error) {
 	}
 }
 
-// Send makes one peer request (Ask). Wait is its timeout for a silent node, and Most for a slow one.
+// Send makes one peer request. Wait is its timeout for a silent node, and MaxWait for a slow one.
 func (s schedulerNetwork) Send(node string, body []byte) ([]byte, error) {
 	v := s.peers.View()
 	if v == nil {
@@ -61,18 +61,18 @@ func (s schedulerNetwork) Send(node string, body []byte) ([]byte, error) {
 	if m == nil || m.Conn == nil {
 		return nil, protocol.ErrPeerLost
 	}
-	a := s.peers.NewAsk(protocol.OpSchedule)
-	defer s.peers.ReleaseAsk(a)
-	a.Body, a.Wait, a.Most = body, scheduleWait, 2*scheduleWait
-	m.Conn.Ask(a)
-	<-a.Finished()
+	req := s.peers.NewRequest(protocol.OpSchedule)
+	defer s.peers.ReleaseRequest(req)
+	req.Body, req.Wait, req.MaxWait = body, scheduleWait, 2*scheduleWait
+	m.Conn.Send(req)
+	<-req.Finished()
 	switch {
-	case a.Err != nil:
-		return nil, a.Err
-	case a.Answer.Status != protocol.Decided:
-		return nil, fmt.Errorf("%s cannot run schedulers; upgrade it: %s", node, a.Answer.Reason)
+	case req.Err != nil:
+		return nil, req.Err
+	case req.Response.Status != protocol.Decided:
+		return nil, fmt.Errorf("%s cannot run schedulers; upgrade it: %s", node, req.Response.Reason)
 	}
-	return a.Answer.Body, nil
+	return req.Response.Body, nil
 }
 
 // Go also runs f after the node has stopped, so that remaining waiters get the error of their check.
@@ -85,10 +85,10 @@ func (s schedulerNetwork) Go(f func()) {
 	}
 }
 
-func serveSchedule(s *schedule.Service, from ring.Member, body []byte) protocol.Answer {
+func serveSchedule(s *schedule.Service, from ring.Member, body []byte) protocol.Response {
 	reply, err := s.Receive(string(from), body)
 	if err != nil {
-		return protocol.Answer{Status: protocol.Invalid, Reason: err.Error(), Flaw: protocol.FlawOther}
+		return protocol.Response{Status: protocol.Invalid, Reason: err.Error(), Code: protocol.CodeOther}
 	}
-	return protocol.Answer{Status: protocol.Decided, Body: reply}
+	return protocol.Response{Status: protocol.Decided, Body: reply}
 }

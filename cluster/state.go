@@ -92,7 +92,7 @@ func (n *Node) stateStatus() *StateStatus {
 		PredatesVoters: s.PredatesVoters,
 	}
 	n.driver.Inspect(func(c *core.Core) {
-		status.Unmerged, status.Founded, status.Awaited = c.Unsaved(), c.Founded(), c.Awaited()
+		status.Unmerged, status.Founded, status.Awaited = c.Unmerged(), c.Founded(), c.Awaited()
 	})
 	status.Unknown, status.JournalBytes, status.Unrecorded = len(n.store.UnknownPartitions()), dir.Journal().Size(), n.journal.Rejected()
 	if err := dir.Journal().Err(); err != nil && n.peers.View() != nil {
@@ -103,13 +103,13 @@ func (n *Node) stateStatus() *StateStatus {
 
 // commitCoreMessages commits the journal after a batch of core messages. On failure it rejects the
 // awaited sync changes. Handoffs are accepted anyway, because their sender may be leaving.
-func (n *Node) commitCoreMessages(asks []protocol.Ask, awaited []int) {
+func (n *Node) commitCoreMessages(reqs []protocol.Request, awaited []int) {
 	err := n.journal.Commit()
 	if err == nil {
 		return
 	}
 	for _, i := range awaited {
 		n.journal.CountRejected()
-		asks[i].Answer = protocol.Answer{Status: protocol.Invalid, Failure: protocol.JournalFailed, Flaw: protocol.FlawOther, Reason: err.Error()}
+		reqs[i].Response = protocol.Response{Status: protocol.Invalid, Failure: protocol.JournalFailed, Code: protocol.CodeOther, Reason: err.Error()}
 	}
 }

@@ -27,7 +27,7 @@ import (
 // errors wrap ErrNotReady.
 func (n *Node) BeginAnew(ctx context.Context) (partitions int, err error) {
 	defer n.guard.Catch(&err)
-	reports, err := n.Reports(ctx, func(ring.Member) Question { return Question{BeginAnew: true} })
+	reports, err := n.Reports(ctx, func(ring.Member) ReportQuery { return ReportQuery{BeginAnew: true} })
 	for i := range reports {
 		r := &reports[i]
 		partitions += r.BegunAnew
@@ -70,7 +70,7 @@ type unknownSpend struct {
 	driver      *driver.Driver
 	store       *store.Store
 	stateStatus func() *StateStatus
-	reports     func(context.Context, func(ring.Member) Question) ([]Report, error)
+	reports     func(context.Context, func(ring.Member) ReportQuery) ([]Report, error)
 
 	count atomic.Pointer[unknownCount]
 }
@@ -139,8 +139,8 @@ type unknownCount struct {
 // core.Upgrade, the recovery from snapshots of a release without a journal.
 func (u *unknownSpend) announceUnknown(ctx context.Context, last int) (total int) {
 	var upgraded []int
-	reports, _ := u.reports(ctx, func(ring.Member) Question { // without a view there are none
-		return Question{Unknown: last, Upgraded: true}
+	reports, _ := u.reports(ctx, func(ring.Member) ReportQuery { // without a view there are none
+		return ReportQuery{Unknown: last, Upgraded: true}
 	})
 	for i := range reports {
 		total += reports[i].Unknown

@@ -32,7 +32,7 @@ func (nullTransport) Serve(ctx context.Context, _ protocol.Hello, _ protocol.Han
 	return ctx.Err()
 }
 func (nullTransport) Peer(ring.Member, string) protocol.Peer { return nil }
-func (nullTransport) Greet(context.Context, string) (protocol.Hello, error) {
+func (nullTransport) Handshake(context.Context, string) (protocol.Hello, error) {
 	return protocol.Hello{}, net.ErrClosed
 }
 func (nullTransport) Close() error { return nil }

@@ -165,8 +165,8 @@ func (n *Node) Status() Status {
 	}
 	s.State, s.Ledger, s.Problems = n.stateStatus(), n.ledgerStatus(), n.readiness.problems()
 	s.UnknownPartitions = n.unknown.unknownInCluster()
-	for _, run := range driver.Read(n.driver, func(c *core.Core) []core.Run { return c.AbsentHolders(n.self.now()) }) {
-		s.Missing = append(s.Missing, run.ID)
+	for _, inc := range driver.Read(n.driver, func(c *core.Core) []core.Incarnation { return c.AbsentHolders(n.self.now()) }) {
+		s.Missing = append(s.Missing, inc.ID)
 	}
 	s.Holders, s.Joining = int(n.driver.Outage().Voters()), n.driver.Outage().IsJoining()
 	if v := n.peers.View(); v != nil {
@@ -205,7 +205,7 @@ func (n *Node) Status() Status {
 		policies[m.Policy] = true
 		s.Members = append(s.Members, MemberStatus{
 			ID: m.ID, Role: roleOf(m.Member), Peer: m.Member.Peer, Gossip: m.Gossip, Clients: m.Clients, Partitions: targets,
-			Policy: telemetry.PolicyHash(m.Policy), Refusal: rejections[m.ID].Why, Domain: m.Domain, Zone: m.Zone,
+			Policy: telemetry.PolicyHash(m.Policy), Refusal: rejections[m.ID].Reason, Domain: m.Domain, Zone: m.Zone,
 			Draining: m.Draining, Self: i == v.Self,
 		})
 	}
@@ -221,11 +221,11 @@ func (n *Node) Status() Status {
 
 // Stats has a node's counts for monitoring, in more detail than Status.
 type Stats struct {
-	Partitions core.Standing // held, wanted or replicated here
-	Ring       int           // all partitions with a target
-	Buckets    store.Stats   // held here
-	Replicas   store.Stats   // of other holders' buckets
-	Lent       store.Loans   // tokens leased to others
+	Partitions core.PartitionStats // held, wanted or replicated here
+	Ring       int                 // all partitions with a target
+	Buckets    store.Stats         // held here
+	Replicas   store.Stats         // of other holders' buckets
+	Lent       store.Loans         // tokens leased to others
 	Borrowed   Borrowed
 	Unrefunded uint64 // rollbacks not confirmed in time; the tokens may stay charged
 	Shed       uint64 // sync checks rejected under overload
@@ -257,14 +257,14 @@ func (n *Node) Stats() Stats {
 		Unrefunded: n.refunds.Failures(), Shed: n.checker.backlog.Shed(), RunQueueDelay: n.self.runQueue.delay(),
 	}
 	s.Borrowed.Keys, s.Borrowed.Tokens = n.borrower.Tokens(now)
-	s.MaxKeys, s.MaxReservations = n.store.Most()
+	s.MaxKeys, s.MaxReservations = n.store.Capacity()
 	if g := n.self.openGossip(); g != nil {
 		s.Gossip = g.Health()
 	}
 	if v := n.peers.View(); v != nil && len(v.Table.Members()) > 0 {
 		s.Ring = v.Table.Params().Partitions
 	}
-	s.Partitions = driver.Read(n.driver, func(c *core.Core) core.Standing { return c.Standing(now) })
+	s.Partitions = driver.Read(n.driver, func(c *core.Core) core.PartitionStats { return c.PartitionStats(now) })
 	return s
 }
 
@@ -277,9 +277,9 @@ type Place struct {
 	Term      protocol.Term  `json:"term"`   // last known
 }
 
-// Where locates key. Errors wrap ErrNotReady or bucket.ErrKey. It may take milliseconds, so do not
+// Locate locates key. Errors wrap ErrNotReady or bucket.ErrKey. It may take milliseconds, so do not
 // call it per request.
-func (n *Node) Where(key string) (_ Place, err error) {
+func (n *Node) Locate(key string) (_ Place, err error) {
 	defer n.guard.Catch(&err)
 	v := n.peers.View()
 	if v == nil {

@@ -36,7 +36,7 @@ func (f *capacityStats) report(now bucket.Instant, node *localNode, store *store
 	if now < f.nextLog {
 		return
 	}
-	maxKeys, _ := store.Most()
+	maxKeys, _ := store.Capacity()
 	dropped, rejected := f.dropped.takeUnlogged(), f.rejected.takeUnlogged()
 	if dropped > 0 {
 		node.log.Error("key capacity reached; quota spend dropped", "help", node.advise(advice.StoreFull),

@@ -16,8 +16,8 @@ type (
 	// A HotKey is a key with many checks. Report.Hot has them.
 	HotKey = telemetry.HotKey
 
-	// A Sight is one decision on a watched key. See KeyReport.Seen.
-	Sight = telemetry.Sight
+	// A WatchedDecision is one decision on a watched key. See KeyReport.Seen.
+	WatchedDecision = telemetry.WatchedDecision
 
 	// Decisions counts local callers' checks by decision source.
 	Decisions = telemetry.Decisions
@@ -60,7 +60,7 @@ type counts struct {
 // Decisions returns the node's check counts by decision source.
 func (n *Node) Decisions() Decisions {
 	return Decisions{
-		Here: n.checker.counts.local.Sum(), Asked: n.checker.counts.forwarded.Sum(),
+		Local: n.checker.counts.local.Sum(), Forwarded: n.checker.counts.forwarded.Sum(),
 		Degraded: n.fallback.outcomes.Sum(), Peers: n.checker.counts.peers.Sum(),
 		Lease:  Count{Allowed: n.borrower.Checks()},
 		Denial: Count{Denied: n.denials.Hits()},

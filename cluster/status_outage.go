@@ -102,9 +102,9 @@ func (o *outageLog) warnWithoutQuorum(ctx context.Context) error {
 	}
 }
 
-func firstNames(runs []core.Run) []ring.Member {
+func firstNames(incarnations []core.Incarnation) []ring.Member {
 	var ids []ring.Member
-	for _, r := range runs[:min(len(runs), peers.MaxNames)] {
+	for _, r := range incarnations[:min(len(incarnations), peers.MaxNames)] {
 		ids = append(ids, r.ID)
 	}
 	return ids

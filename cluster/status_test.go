@@ -12,7 +12,7 @@ import (
 
 // Moved counts partitions by cause: new (Founded), handoff (HandedOver, TakenIn), and failover with
 // a replica (Promoted) or without (Cold). Wanted, In and Out partitions have yet to move. Stale
-// ones are kept but not served, and Exposed ones lack a full replica.
+// ones are kept but not served, and Unreplicated ones lack a full replica.
 
 func TestStatsAgreeAcrossNodes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -26,8 +26,8 @@ func TestStatsAgreeAcrossNodes(t *testing.T) {
 		held, copies, ring := 0, 0, joined.Ring
 		for _, name := range c.Names() {
 			s := c.Node(name).Stats()
-			held, copies, given = held+s.Partitions.Held, copies+s.Partitions.Copies, given+s.Partitions.Moved[core.HandedOver]
-			if p := s.Partitions; p.Wanted != 0 || p.In != 0 || p.Out != 0 || p.Stale != 0 || p.Exposed != 0 {
+			held, copies, given = held+s.Partitions.Held, copies+s.Partitions.Replicas, given+s.Partitions.Moved[core.HandedOver]
+			if p := s.Partitions; p.Wanted != 0 || p.In != 0 || p.Out != 0 || p.Stale != 0 || p.Unreplicated != 0 {
 				t.Errorf("%s: %+v, want nothing on its way and replicas of all", name, p)
 			}
 			if s.Gossip.Score != 0 || s.MaxKeys == 0 || s.MaxReservations == 0 {

@@ -22,7 +22,7 @@ import (
 )
 
 // A fieldFilter passes a request to serve, and decides which fields get there and back.
-type fieldFilter func(a *protocol.Ask, serve func([]protocol.Ask))
+type fieldFilter func(req *protocol.Request, serve func([]protocol.Request))
 
 func copyFields[T any](to, from *T, names string) {
 	for name := range strings.FieldsSeq(names) {
@@ -31,10 +31,10 @@ func copyFields[T any](to, from *T, names string) {
 }
 
 // withDuplicates adds what d8c31b6a sends beside the named fields, in requests and responses.
-func withDuplicates(a *protocol.Ask, serve func([]protocol.Ask)) {
-	asks := []protocol.Ask{*a}
-	b := &asks[0]
-	b.Checks = slices.Clone(a.Checks)
+func withDuplicates(req *protocol.Request, serve func([]protocol.Request)) {
+	reqs := []protocol.Request{*req}
+	b := &reqs[0]
+	b.Checks = slices.Clone(req.Checks)
 	switch b.Op {
 	case protocol.OpLend:
 		b.Hold = b.Serial
@@ -45,13 +45,13 @@ func withDuplicates(a *protocol.Ask, serve func([]protocol.Ask)) {
 		b.Checks[0].Request.Reserve = b.Checks[0].Renew
 	default:
 	}
-	serve(asks)
-	a.Answer = b.Answer
-	for i := range a.Checks {
-		copyFields(&a.Checks[i], &b.Checks[i], "Decision Settled")
+	serve(reqs)
+	req.Response = b.Response
+	for i := range req.Checks {
+		copyFields(&req.Checks[i], &b.Checks[i], "Decision Settled")
 	}
-	if a.Answer.MayRefund {
-		a.Answer.Held = 1
+	if req.Response.MayRefund {
+		req.Response.Leased = 1
 	}
 }
 
@@ -66,9 +66,9 @@ func (f *filteredTransport) Serve(ctx context.Context, self protocol.Hello, h pr
 	return f.Transport.Serve(ctx, self, f)
 }
 
-func (f *filteredTransport) Answer(from ring.Member, asks []protocol.Ask) {
-	for i := range asks {
-		f.filter(&asks[i], func(filtered []protocol.Ask) { f.Handler.Answer(from, filtered) })
+func (f *filteredTransport) Handle(from ring.Member, reqs []protocol.Request) {
+	for i := range reqs {
+		f.filter(&reqs[i], func(filtered []protocol.Request) { f.Handler.Handle(from, filtered) })
 	}
 }
 
@@ -192,16 +192,16 @@ func (u unreadableTransport) Peer(id ring.Member, addr string) protocol.Peer {
 	return unreadablePeer{u.Transport.Peer(id, addr)}
 }
 
-func (u unreadablePeer) Ask(a *protocol.Ask) {
-	if len(a.Checks) == 0 || a.Checks[0].Request.ID == "" || a.Op == protocol.OpRefund {
-		u.Peer.Ask(a)
+func (u unreadablePeer) Send(req *protocol.Request) {
+	if len(req.Checks) == 0 || req.Checks[0].Request.ID == "" || req.Op == protocol.OpRefund {
+		u.Peer.Send(req)
 		return
 	}
-	sent := protocol.NewAsk()
-	copyFields(sent, a, "Op Wait Hold Checks")
-	u.Peer.Ask(sent)
+	sent := protocol.NewRequest()
+	copyFields(sent, req, "Op Wait Hold Checks")
+	u.Peer.Send(sent)
 	<-sent.Finished()
-	a.Done(fmt.Errorf("%w: %w", protocol.ErrAskInvalid, protocol.ErrRequiredField))
+	req.Done(fmt.Errorf("%w: %w", protocol.ErrInvalidRequest, protocol.ErrRequiredField))
 }
 
 func TestUnreadableResponseIsReportedAndRefunded(t *testing.T) {

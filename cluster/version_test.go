@@ -47,10 +47,10 @@ func TestJoiningOlderClusterFailsWithAdvice(t *testing.T) {
 	})
 }
 
-func tell(n *cluster.Node, body []byte) protocol.Answer {
-	asks := []protocol.Ask{{Op: protocol.OpTell, Body: body}}
-	n.Answer("b", asks)
-	return asks[0].Answer
+func tell(n *cluster.Node, body []byte) protocol.Response {
+	reqs := []protocol.Request{{Op: protocol.OpCoreMessage, Body: body}}
+	n.Handle("b", reqs)
+	return reqs[0].Response
 }
 
 // 39e4be8f announces the same versions as d8c31b6a, but does not describe its copies.
@@ -77,16 +77,16 @@ func TestUndescribedCopyIsRejectedWithAdvice(t *testing.T) {
 func TestUntaggedMessageIsRejectedAlone(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := clustertest.Start(t, "a", "b")
-		conn, msg := c.Node("a").PeerView().Member("b").Conn, core.Message{Kind: core.Beat}
-		untagged, tagged := protocol.NewAsk(), protocol.NewAsk()
+		conn, msg := c.Node("a").PeerView().Member("b").Conn, core.Message{Kind: core.Heartbeat}
+		untagged, tagged := protocol.NewRequest(), protocol.NewRequest()
 		untagged.Body, tagged.Body = msg.AppendRecord(nil), msg.Append(nil)
-		for _, a := range []*protocol.Ask{untagged, tagged} {
-			a.Op, a.Wait = protocol.OpTell, time.Second
-			conn.Ask(a)
+		for _, req := range []*protocol.Request{untagged, tagged} {
+			req.Op, req.Wait = protocol.OpCoreMessage, time.Second
+			conn.Send(req)
 		}
-		for a, want := range map[*protocol.Ask]protocol.AnswerStatus{untagged: protocol.Invalid, tagged: protocol.Decided} {
-			if <-a.Finished(); a.Err != nil || a.Answer.Status != want {
-				t.Errorf("%x gets %+v, %v; want the status %d", a.Body, a.Answer, a.Err, want)
+		for req, want := range map[*protocol.Request]protocol.ResponseStatus{untagged: protocol.Invalid, tagged: protocol.Decided} {
+			if <-req.Finished(); req.Err != nil || req.Response.Status != want {
+				t.Errorf("%x gets %+v, %v; want the status %d", req.Body, req.Response, req.Err, want)
 			}
 		}
 	})

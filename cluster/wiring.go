@@ -68,14 +68,14 @@ func (n *Node) openCore(partitions int) error {
 		return err
 	}
 	// While heirs change, or if failure domains are uneven, a node is the heir of two holders.
-	maxKeys, _ := n.store.Most()
+	maxKeys, _ := n.store.Capacity()
 	if n.replicas, err = newStore(2*min(maxKeys, math.MaxInt/2), 0); err != nil {
 		return err
 	}
 	config := core.Config{
 		Self: n.self.name, Boot: n.self.boot, Gateway: n.self.isGateway(), Store: n.store, Replicas: n.replicas, Partitions: partitions,
-		Founder: !c.hasSeeds() || c.Alone, Fence: c.Fence, Forget: c.ForgetAfter, Pace: c.MoveRate,
-		AwaitCharges: true, Encodes: true, DefersExport: true, Pause: c.PeerWait, Epoch: n.self.base,
+		MayBootstrap: !c.hasSeeds() || c.Alone, Fence: c.Fence, ForgetAfter: c.ForgetAfter, MoveRate: c.MoveRate,
+		AwaitCharges: true, Encodes: true, DefersExport: true, StallAfter: c.PeerWait, Epoch: n.self.base,
 	}
 	n.voterFile, config.Voters = persist.OpenVoterFile(c.State, n.self.log)
 	config.NewSaved = func() *store.Store {
@@ -94,10 +94,10 @@ func (n *Node) openCore(partitions int) error {
 }
 
 func (n *Node) connectRequestPath() {
-	maxKeys, _ := n.store.Most()
+	maxKeys, _ := n.store.Capacity()
 	shares := share.New(n.self.base, maxKeys)
 	n.forwarder = forwarder{self: &n.self, peers: n.peers, driver: n.driver}
-	n.forwarder.lastHold.Store(n.self.boot) // above every Ask.Hold of earlier runs, which other nodes may still remember
+	n.forwarder.lastHold.Store(n.self.boot) // above every Request.Hold of earlier runs, which other nodes may still remember
 	n.borrower = lease.New(lender{&n.forwarder}, telemetry.SampleEvery, n.hot.AddLeased)
 
 	n.denials = denials.Cache{Routes: n.driver, View: n.peers.View, Now: n.self.now, Hot: n.hot, PeerWait: n.self.config.PeerWait}
@@ -144,7 +144,7 @@ func (n *Node) connectMembership() {
 			Self: n.self.name, Boot: n.self.boot, Auto: c.Role == RoleAuto, Gateway: c.Role == RoleGateway,
 			Holders: c.Holders, Log: n.self.log,
 			Now: n.self.now, IsLeaving: n.self.leaving.Load, Inspect: n.driver.Inspect,
-			Keys: func() (count, most int) { most, _ = n.store.Most(); return n.store.Stats().Keys, most },
+			Keys: func() (count, most int) { most, _ = n.store.Capacity(); return n.store.Stats().Keys, most },
 		}),
 	}
 	n.ledger = ledgersync.New(ledgersync.Config{
@@ -166,7 +166,7 @@ func (n *Node) connectMembership() {
 		Now: n.self.now, View: n.peers.View, Modified: n.store.Modified, PanicErr: n.guard.Err,
 	}, n.journal)
 	n.unknown = unknownSpend{self: &n.self, driver: n.driver, store: n.store, stateStatus: n.stateStatus, reports: n.Reports}
-	n.scans = scan.NewQueue[ListedKey, *Findings]()
+	n.scans = scan.NewQueue[ListedKey, *LookupResult]()
 }
 
 // tasks returns the background tasks, one goroutine each. A task must return when ctx ends, and may

@@ -145,7 +145,7 @@ func (a *abuser) heldBy(prefix string, name ring.Member) string {
 	a.t.Helper()
 	for i := range 10_000 {
 		key := fmt.Sprintf("%s/%d", prefix, i)
-		if p, err := a.nodes[0].Where(key); err != nil {
+		if p, err := a.nodes[0].Locate(key); err != nil {
 			a.t.Fatal(err)
 		} else if p.Target == name {
 			return key

@@ -167,7 +167,7 @@ func (f *secureCluster) greetPeer(cert, key []byte) error {
 	defer tr.Close()
 	ctx, cancel := context.WithTimeout(f.t.Context(), 10*time.Second)
 	defer cancel()
-	_, err = tr.Greet(ctx, f.nodes["a"].Addr.Peer)
+	_, err = tr.Handshake(ctx, f.nodes["a"].Addr.Peer)
 	return err
 }
 

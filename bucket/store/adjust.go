@@ -9,15 +9,15 @@ import (
 
 // This file changes buckets outside a normal check: refunds, partial takes and late charges.
 
-// Give refunds r.Cost tokens, for callers that were overcharged and have no reservation to settle.
+// Credit refunds r.Cost tokens, for callers that were overcharged and have no reservation to settle.
 // It never overfills the bucket or refunds leased tokens. It returns the tokens refunded, rounded
 // up, and the resulting level.
 //
-// Cost may exceed Burst. With an ID, which may be that of a Take, Give is idempotent. It refunds
+// Cost may exceed Burst. With an ID, which may be that of a Take, Credit is idempotent. It refunds
 // nothing while requests are queued (see Limit.Queue), because their turns are guaranteed. Like
 // Take, it moves the key to r's limit. It returns the errors of Take, and wraps ErrLimit for
 // Concurrency limits, whose slots need a Settlement.
-func (s *Store) Give(now bucket.Instant, part int, r *bucket.Request) (given int64, d bucket.Decision, err error) {
+func (s *Store) Credit(now bucket.Instant, part int, r *bucket.Request) (given int64, d bucket.Decision, err error) {
 	err = s.adjust(now, part, r, func(number planNumber) (done bool, err error) {
 		given, done, err = s.tryGive(now, part, number, r, &d)
 		return done, err
@@ -48,7 +48,7 @@ func (s *Store) tryGive(now bucket.Instant, part int, number planNumber, r *buck
 		return 0, false, err
 	}
 	defer sh.mu.Unlock()
-	once := bucket.Request{Key: r.Key, ID: GiveID(r.ID), Cost: r.Cost}
+	once := bucket.Request{Key: r.Key, ID: CreditID(r.ID), Cost: r.Cost}
 	if was, ok := s.ids.lookup(now, part, &once); ok {
 		*d = was
 		return 0, true, nil
@@ -105,7 +105,7 @@ func (s *Store) refundableUnits(now bucket.Instant, i int, r *record, p *bucket.
 
 // Drain takes as much of r.Cost as is available; Cost may exceed Burst. The Decision is allowed if
 // all was available, and otherwise RetryAfter is when it would have been. Drain returns the tokens
-// taken and the errors of Give. It deduplicates by ID like Take.
+// taken and the errors of Credit. It deduplicates by ID like Take.
 func (s *Store) Drain(now bucket.Instant, part int, r *bucket.Request) (taken int64, d bucket.Decision, err error) {
 	err = s.adjust(now, part, r, func(number planNumber) (done bool, err error) {
 		taken, done, err = s.tryDrain(now, part, number, r, &d)
@@ -222,7 +222,7 @@ func (s *Store) tryCharge(now bucket.Instant, part int, number planNumber, r *bu
 // window takes a Served cost in full, like a settlement, because its debt is the record of spend.
 //
 // It does nothing if the same ID and Key were used before, even by Take. With an ID and no Cost, it
-// only records the ID, so a Take with it is allowed and free. It returns the errors of Give.
+// only records the ID, so a Take with it is allowed and free. It returns the errors of Credit.
 func (s *Store) Overdraw(now bucket.Instant, part int, r *bucket.Request) error {
 	return s.adjust(now, part, r, func(number planNumber) (done bool, err error) { return s.tryOverdraw(now, part, number, r) })
 }

@@ -12,7 +12,7 @@ import (
 
 func give(t *testing.T, s *Store, now bucket.Instant, part int, r bucket.Request) (int64, bucket.Decision) {
 	t.Helper()
-	given, d, err := s.Give(now, part, &r)
+	given, d, err := s.Credit(now, part, &r)
 	if err != nil {
 		t.Fatalf("Give(%+v): %v", r, err)
 	}
@@ -169,21 +169,21 @@ func TestGiveErrors(t *testing.T) {
 		"reserves":          {0, bucket.Request{Key: "k", Limit: l, Cost: 1, ID: "x", Reserve: time.Second}, bucket.ErrReserve},
 		"id":                {0, bucket.Request{Key: "k", Limit: l, Cost: 1, ID: fmt.Sprintf("%065d", 1)}, bucket.ErrID},
 	} {
-		if _, _, err := s.Give(0, c.part, &c.r); !errors.Is(err, c.want) {
+		if _, _, err := s.Credit(0, c.part, &c.r); !errors.Is(err, c.want) {
 			t.Errorf("%s: %v, want %v", name, err, c.want)
 		}
 	}
 	s.Freeze(1)
-	if _, _, err := s.Give(0, 1, &bucket.Request{Key: "k", Limit: l, Cost: 1}); !errors.Is(err, ErrMoved) {
+	if _, _, err := s.Credit(0, 1, &bucket.Request{Key: "k", Limit: l, Cost: 1}); !errors.Is(err, ErrMoved) {
 		t.Errorf("in a frozen partition: %v, want ErrMoved", err)
 	}
 }
 
-// A giveFunc is Store.Give, or a variant with a planted bug.
+// A giveFunc is Store.Credit, or a variant with a planted bug.
 type giveFunc func(s *Store, now bucket.Instant, r *bucket.Request) error
 
 func correctGive(s *Store, now bucket.Instant, r *bucket.Request) error {
-	_, _, err := s.Give(now, 1, r)
+	_, _, err := s.Credit(now, 1, r)
 	return err
 }
 

@@ -10,8 +10,8 @@ import (
 // An Attempt identifies one try of a multi-limit check across nodes. Until it succeeds, it has a
 // Hold on each of its charges. The zero value means none.
 type Attempt struct {
-	Asker  uint64 // the coordinating node
-	Number uint64 // its sequence number
+	Coordinator uint64 // the coordinating node
+	Number      uint64 // its sequence number
 }
 
 // The methods below require the shard lock.

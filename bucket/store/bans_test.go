@@ -143,11 +143,11 @@ func TestBlockMovesAndResetLiftsIt(t *testing.T) {
 			k.store = s
 			k.expectBan(59*time.Minute, 0)
 		}
-		lending := store.Lending{To: "b", Serial: 1, For: time.Second}
+		lending := store.Lending{Borrower: "b", Serial: 1, For: time.Second}
 		_, err := k.store.Lend(k.now, 0, k.request(k.limit.Burst), &lending)
 		k.must(err)
-		if taken, d, err := k.store.Drain(k.now, 0, k.request(1)); taken+lending.Next != 0 || !d.Banned || err != nil {
-			t.Errorf("%s: drained %d and lent %d of a blocked key: %+v, %v", limit, taken, lending.Next, d, err)
+		if taken, d, err := k.store.Drain(k.now, 0, k.request(1)); taken+lending.SetAside != 0 || !d.Banned || err != nil {
+			t.Errorf("%s: drained %d and lent %d of a blocked key: %+v, %v", limit, taken, lending.SetAside, d, err)
 		}
 		k.must(k.store.Reset(0, k.key))
 		k.replicate(replica, true)

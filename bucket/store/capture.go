@@ -44,7 +44,7 @@ func (s *Store) CaptureReserved(now bucket.Instant, part int) []Captured {
 
 // CapturePartition returns the results of Export, ExportIDs and CaptureReserved for one moment. With
 // separate calls, a concurrent check could leave its request ID or reservation without its charge.
-func CapturePartition(s *Store, now bucket.Instant, part int) ([]State, []Remembered, []Captured) {
+func CapturePartition(s *Store, now bucket.Instant, part int) ([]State, []ChargedID, []Captured) {
 	if !s.table.hasPartition(part) {
 		return nil, nil, nil
 	}

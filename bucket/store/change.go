@@ -22,13 +22,13 @@ type Change struct {
 
 	// IDs are the request IDs charged or refunded since the last Change: the last 64, or a few
 	// hundred while requests wait for replicas.
-	IDs []Remembered
+	IDs []ChargedID
 
 	// Reserved has the key's changed reservations and holds, about 128 KiB at most. They repeat
-	// until Store.Arrived acknowledges them, because Debt includes their tokens.
+	// until Store.Acknowledge, because Debt includes their tokens.
 	Reserved []Reserved
 
-	// Version is the last reservation change that Reserved covers. Only Store.Arrived uses it.
+	// Version is the last reservation change that Reserved covers. Only Store.Acknowledge uses it.
 	Version uint64
 }
 
@@ -143,8 +143,8 @@ func (s *Store) appendChange(now bucket.Instant, i int, r *record, to []Change) 
 	return to
 }
 
-// Arrived acknowledges c: a replica received it, or there is none. Later Changes omit its Reserved entries.
-func (s *Store) Arrived(c *Change) {
+// Acknowledge records that a replica received c, or that there is none. Later Changes omit its Reserved entries.
+func (s *Store) Acknowledge(c *Change) {
 	if len(c.Reserved) == 0 || !s.table.hasPartition(c.Partition) {
 		return
 	}
@@ -160,8 +160,8 @@ func (s *Store) Arrived(c *Change) {
 	}
 }
 
-// Retell requeues everything in c after its message was lost.
-func (s *Store) Retell(c *Change) {
+// Requeue queues everything in c again after its message was lost.
+func (s *Store) Requeue(c *Change) {
 	s.Touch(c.Partition, c.Key, c.Replaces)
 	if !s.table.hasPartition(c.Partition) || len(c.Reserved)+len(c.IDs) == 0 {
 		return

@@ -162,7 +162,7 @@ func closedInTransit(now bucket.Instant, p *bucket.Plan, st *State) *State {
 // it arrived.
 func (c *closer) copyInTransit(now bucket.Instant, part int, number planNumber, r *Reserved) error {
 	s, plan := c.s, c.s.plans.at(number)
-	if r.Least <= 0 || !needsClosing(plan, r.Key) {
+	if r.MaxRefund <= 0 || !needsClosing(plan, r.Key) {
 		return nil
 	}
 	if owner := s.table.find(part, r.Key); owner != nil && owner.bucket.Debt() > 0 {

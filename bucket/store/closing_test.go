@@ -42,7 +42,7 @@ func TestClosingLastsOnePeriod(t *testing.T) {
 		"nothing": func(*Store) {},
 		"take":    func(s *Store) { spendBudget(t, s, endOfDayOne, dailyBudget(1)) },
 		"charge":  func(s *Store) { _ = s.Charge(endOfDayOne, 0, dailyBudget(1)) },
-		"give":    func(s *Store) { _, _, _ = s.Give(endOfDayOne, 0, dailyBudget(5)) },
+		"give":    func(s *Store) { _, _, _ = s.Credit(endOfDayOne, 0, dailyBudget(5)) },
 		"sweep":   func(s *Store) { s.Sweep(endOfDayOne, 1) },
 		"reset":   func(s *Store) { s.State(endOfDayOne, 0, budgetKey); _ = s.Reset(0, budgetKey) },
 		"a rate": func(s *Store) {
@@ -172,7 +172,7 @@ func TestClosingMatchesBill(t *testing.T) {
 					apply = replica.Replace
 				}
 				check(apply(now+skew, 0, []State{c.State}), replica.FollowReserved(now+skew, 0, c.Reserved))
-				s.Arrived(&c)
+				s.Acknowledge(&c)
 			}
 		}
 		var open []string

@@ -22,7 +22,7 @@ type refundHistory struct {
 	hasQueued    bool
 }
 
-// A historyEntry is a take at its turn, or a Give if Cost is negative.
+// A historyEntry is a take at its turn, or a Credit if Cost is negative.
 type historyEntry struct {
 	bucket.Request
 	at    bucket.Instant
@@ -88,8 +88,8 @@ func (h *refundHistory) step(t *testing.T, n int) {
 	case step == "reserve" && h.limit.Queue == 0:
 		r.ID, r.Reserve = fmt.Sprint(n), time.Minute
 		h.take(r, rapid.SampledFrom([]Attempt{{}, {1, uint64(n + 1)}}).Draw(h.t, "attempt"))
-	case step == "give" && !isReserved && h.limit.Queue == 0: // Give spares reserved tokens and turns
-		_, _, err := h.store.Give(h.now, 0, &r)
+	case step == "give" && !isReserved && h.limit.Queue == 0: // Credit spares reserved tokens and turns
+		_, _, err := h.store.Credit(h.now, 0, &r)
 		h.must(err)
 		r.Cost = -r.Cost
 		h.all = append(h.all, &historyEntry{Request: r, at: h.now})

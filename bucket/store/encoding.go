@@ -242,11 +242,11 @@ const (
 	hashedGiveMark = "\x00#"
 	holdMark       = "\x00="
 	costMark       = "\x01"
-	syncKeyID      = "\x02" // if Gone, it lists a sync key: see Store.FreezeChanged
+	syncKeyID      = "\x02" // if Refunded, it lists a sync key: see Store.FreezeChanged
 )
 
-// GiveID returns the ID that deduplicates a Give with id, distinct from that of a Take.
-func GiveID(id string) string {
+// CreditID returns the ID that deduplicates a Credit with id, distinct from that of a Take.
+func CreditID(id string) string {
 	switch {
 	case id == "":
 		return ""
@@ -290,7 +290,7 @@ func reservationKind(key string) recordKind {
 // not know holds treats it as a reservation that never settles, so the charge stays.
 func (h *holdState) encode(l bucket.Limit) Reserved {
 	id := binary.BigEndian.AppendUint64(make([]byte, 0, 24), h.name)
-	id = binary.BigEndian.AppendUint64(id, h.attempt.Asker)
+	id = binary.BigEndian.AppendUint64(id, h.attempt.Coordinator)
 	id = binary.BigEndian.AppendUint64(id, h.attempt.Number)
 	r := Reserved{
 		Key: h.key, ID: holdMark + base64.RawURLEncoding.EncodeToString(id), Limit: l, Cost: h.cost,
@@ -301,9 +301,9 @@ func (h *holdState) encode(l bucket.Limit) Reserved {
 	case h.isFinal:
 		r.Settled, r.Charged = true, h.cost
 	case h.isReleased:
-		r.Undone, r.Least = true, h.refundedUnits
+		r.Canceled, r.MaxRefund = true, h.refundedUnits
 	default:
-		r.Least, r.Debt = h.refundable, h.debt
+		r.MaxRefund, r.Debt = h.refundable, h.debt
 	}
 	return r
 }
@@ -317,14 +317,14 @@ func decodeHold(r *Reserved) (h holdState, ok bool) {
 	h = holdState{
 		key: r.Key, name: binary.BigEndian.Uint64(id), cost: r.Cost, round: r.Round - holdRound, left: r.Left, take: steps.TakeID(r.Step),
 	}
-	h.attempt = Attempt{Asker: binary.BigEndian.Uint64(id[8:]), Number: binary.BigEndian.Uint64(id[16:])}
+	h.attempt = Attempt{Coordinator: binary.BigEndian.Uint64(id[8:]), Number: binary.BigEndian.Uint64(id[16:])}
 	switch {
 	case r.Settled:
 		h.isFinal = true
-	case r.Undone:
-		h.isReleased, h.refundedUnits = true, r.Least
+	case r.Canceled:
+		h.isReleased, h.refundedUnits = true, r.MaxRefund
 	default:
-		h.refundable, h.debt = r.Least, r.Debt
+		h.refundable, h.debt = r.MaxRefund, r.Debt
 	}
 	return h, true
 }

@@ -31,7 +31,7 @@ func storeWithAllKinds(t *testing.T) *Store {
 	spendBudget(t, s, now, &bucket.Request{Key: "noria/object/x", Limit: quota, Cost: 5})
 	spendBudget(t, s, now, &bucket.Request{Key: "bob", Limit: quota, Cost: 20})
 	noErrors(t, s.Branch(now, 0, 2))
-	_, _, err := s.Give(now, 0, &bucket.Request{Key: "bob", Limit: quota, Cost: 6}) // makes the share of branch 2 negative
+	_, _, err := s.Credit(now, 0, &bucket.Request{Key: "bob", Limit: quota, Cost: 6}) // makes the share of branch 2 negative
 	noErrors(t, err, s.Branch(now, 0, 3))
 
 	weekly, long := bucket.Limit{Burst: 100, Window: bucket.Week, Zone: "Europe/Berlin"}, strings.Repeat("x", bucket.MaxKey)
@@ -43,7 +43,7 @@ func storeWithAllKinds(t *testing.T) *Store {
 
 	for i, id := range []string{"open", "released", "final"} {
 		r := &bucket.Request{Key: "bob", Limit: quota, Cost: 2, ID: id, Durability: bucket.Sync}
-		holds, err := s.TakeFor(now, []Item{{Request: r}}, Attempt{Asker: 7, Number: uint64(i)})
+		holds, err := s.TakeFor(now, []Item{{Request: r}}, Attempt{Coordinator: 7, Number: uint64(i)})
 		noErrors(t, err)
 		switch id {
 		case "released":
@@ -63,14 +63,14 @@ func storeWithAllKinds(t *testing.T) *Store {
 // only adds lines.
 func TestEncodingsStay(t *testing.T) {
 	s := storeWithAllKinds(t)
-	got := []string{fmt.Sprintf("ids %q %q %.1q\n", GiveID("a"), GiveID(strings.Repeat("a", bucket.MaxID)), NewCostID())}
+	got := []string{fmt.Sprintf("ids %q %q %.1q\n", CreditID("a"), CreditID(strings.Repeat("a", bucket.MaxID)), NewCostID())}
 	for _, st := range s.Export(endOfDayOne, 0) {
 		got = append(got, fmt.Sprintf("state %+.50q %q debt=%d left=%v\n", st.Key, st.Limit, st.Debt, st.Left))
 	}
 	for _, c := range s.Changes(endOfDayOne, 100, nil) {
 		for _, r := range c.Reserved {
 			got = append(got, fmt.Sprintf("reserved %+q %q round=%#x cost=%d left=%v least=%d debt=%d charged=%d settled=%t undone=%t\n",
-				r.Key, r.ID, r.Round, r.Cost, r.Left, r.Least, r.Debt, r.Charged, r.Settled, r.Undone))
+				r.Key, r.ID, r.Round, r.Cost, r.Left, r.MaxRefund, r.Debt, r.Charged, r.Settled, r.Canceled))
 		}
 	}
 	slices.Sort(got)

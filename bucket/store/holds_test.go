@@ -97,7 +97,7 @@ func TestHoldsAreResentUntilAcknowledged(t *testing.T) {
 			if err := replica.ImportReserved(now, 0, c.Reserved); err != nil {
 				t.Fatal(err)
 			}
-			holder.Arrived(&c)
+			holder.Acknowledge(&c)
 		}
 	}
 	first := take(1)
@@ -166,7 +166,7 @@ func TestHoldsTolerateReordering(t *testing.T) {
 			}
 			at := slices.Index(tt.order, len(sent))
 			if !slices.ContainsFunc(tt.order[:at], func(k int) bool { return k > len(sent) }) {
-				holder.Arrived(&change) // later messages leave out the holds in change
+				holder.Acknowledge(&change) // later messages leave out the holds in change
 			}
 			sent = append(sent, change)
 		}
@@ -250,7 +250,7 @@ func TestBusyShardDropsOldKeys(t *testing.T) {
 			Attempt{1, uint64(i + 1)}); err != nil {
 			t.Fatal(err)
 		}
-		if _, _, err := s.Give(now, 0, r); err != nil {
+		if _, _, err := s.Credit(now, 0, r); err != nil {
 			t.Fatal(err)
 		}
 		s.Expire(now)

@@ -108,7 +108,7 @@ func benchmarkCalls(b *testing.B, open, keys int) {
 		must(follow(now, part, []State{c.State}))
 		must(heir.ImportIDs(now, part, c.IDs))
 		must(heir.FollowReserved(now, part, c.Reserved))
-		holder.Arrived(&c)
+		holder.Acknowledge(&c)
 	}
 	for call := range open {
 		step(0, call, false)

@@ -11,36 +11,36 @@ import (
 	"github.com/noriahq/noria/bucket"
 )
 
-// Remembered is a charged request ID, as stores exchange it for deduplication.
-type Remembered struct {
+// ChargedID is a charged request ID, as stores exchange it for deduplication.
+type ChargedID struct {
 	Key, ID  string
 	Decision bucket.Decision // always allowed
 	Age      time.Duration   // since the decision
 
-	// Gone means that the charge was refunded and the ID is reusable. Decision is then empty.
-	Gone bool
+	// Refunded means that the charge was refunded and the ID is reusable. Decision is then empty.
+	Refunded bool
 }
 
 // CostIDShare is the number of other IDs for which a Store remembers one ID of NewCostID.
 const CostIDShare = 4
 
 // ExportIDs returns a partition's cached request IDs, oldest first, with cost IDs before the
-// others. The partition may be frozen. For Gone entries, see FreezeChanged.
-func (s *Store) ExportIDs(now bucket.Instant, part int) []Remembered {
+// others. The partition may be frozen. For Refunded entries, see FreezeChanged.
+func (s *Store) ExportIDs(now bucket.Instant, part int) []ChargedID {
 	m := &s.ids
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	ids := slices.Grow([]Remembered(nil), m.count(now, part))
+	ids := slices.Grow([]ChargedID(nil), m.count(now, part))
 	for _, r := range []*idRing{&m.plain, &m.costs} {
 		r.each(part, func(c *idEntry) {
 			if age := now.Sub(c.at); age <= m.age {
-				ids = append(ids, Remembered{Key: c.k.key, ID: c.k.id, Decision: c.decision, Age: max(0, age)})
+				ids = append(ids, ChargedID{Key: c.k.key, ID: c.k.id, Decision: c.decision, Age: max(0, age)})
 			}
 		})
 	}
 	slices.Reverse(ids)
 	for _, key := range slices.Sorted(maps.Keys(m.syncKeys[part])) {
-		ids = append(ids, Remembered{Key: key, ID: syncKeyID, Gone: true})
+		ids = append(ids, ChargedID{Key: key, ID: syncKeyID, Refunded: true})
 	}
 	return ids
 }
@@ -119,17 +119,17 @@ func (m *idCache) setSyncKeys(part int, keys map[string]bool) {
 }
 
 // ImportIDs caches request IDs and their decisions, keeping the last MaxIDs. It skips known IDs and
-// those older than IDAge, and frees Gone ones. The partition may be frozen.
+// those older than IDAge, and frees Refunded ones. The partition may be frozen.
 //
 // It continues past invalid entries and returns the first error, which wraps ErrKey, ErrID, or
 // ErrMoved for a nonexistent partition.
-func (s *Store) ImportIDs(now bucket.Instant, part int, ids []Remembered) error {
+func (s *Store) ImportIDs(now bucket.Instant, part int, ids []ChargedID) error {
 	if !s.table.hasPartition(part) {
 		return ErrMoved
 	}
 	var first error
 	for i := range ids {
-		if ids[i].Gone && ids[i].ID == syncKeyID && s.Held(part) {
+		if ids[i].Refunded && ids[i].ID == syncKeyID && s.Held(part) {
 			continue
 		}
 		if err := s.ids.importID(now, part, &ids[i]); err != nil && first == nil {
@@ -140,19 +140,19 @@ func (s *Store) ImportIDs(now bucket.Instant, part int, ids []Remembered) error 
 	return first
 }
 
-func (m *idCache) importID(now bucket.Instant, part int, r *Remembered) error {
+func (m *idCache) importID(now bucket.Instant, part int, r *ChargedID) error {
 	if err := r.check(); err != nil {
 		return err
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if r.Gone && r.ID == syncKeyID {
+	if r.Refunded && r.ID == syncKeyID {
 		if m.syncKeys[part] == nil {
 			m.syncKeys[part] = map[string]bool{}
 		}
 		m.syncKeys[part][strings.Clone(r.Key)] = true
 	}
-	if r.Gone {
+	if r.Refunded {
 		m.remove(idKey{part, r.ID, r.Key})
 		return nil
 	}
@@ -166,11 +166,11 @@ func (m *idCache) importID(now bucket.Instant, part int, r *Remembered) error {
 	return nil
 }
 
-func (r *Remembered) check() error {
+func (r *ChargedID) check() error {
 	if err := bucket.CheckID(r.ID); err != nil {
 		return err
 	}
-	if !r.Decision.Allowed && !r.Gone {
+	if !r.Decision.Allowed && !r.Refunded {
 		return fmt.Errorf("%w: %q was denied, expected the id of a charged request", bucket.ErrID, r.ID)
 	}
 	return bucket.CheckKey(r.Key)
@@ -271,7 +271,7 @@ func (m *idCache) takeChangesLocked(part int, key string) []string {
 
 // takeChanges drains key's ID changes, and adds the named IDs that are charged. keepGone keeps
 // freed IDs queued, because they must accompany the resent refund.
-func (m *idCache) takeChanges(now bucket.Instant, part int, key string, named []string, keepGone bool) (all []Remembered) {
+func (m *idCache) takeChanges(now bucket.Instant, part int, key string, named []string, keepGone bool) (all []ChargedID) {
 	if len(named) == 0 && m.changes.keyCount.Load() == 0 {
 		return nil
 	}
@@ -282,7 +282,7 @@ func (m *idCache) takeChanges(now bucket.Instant, part int, key string, named []
 		if id == "" || isListed[id] {
 			continue
 		}
-		if r := m.exportID(now, part, key, id); !r.Gone {
+		if r := m.exportID(now, part, key, id); !r.Refunded {
 			all, isListed[id] = append(all, r), true
 		}
 	}
@@ -290,7 +290,7 @@ func (m *idCache) takeChanges(now bucket.Instant, part int, key string, named []
 		if isListed[id] {
 			continue
 		}
-		if all = append(all, m.exportID(now, part, key, id)); keepGone && all[len(all)-1].Gone {
+		if all = append(all, m.exportID(now, part, key, id)); keepGone && all[len(all)-1].Refunded {
 			m.queueChangeLocked(part, key, id, maxIDChanges)
 		}
 	}
@@ -298,10 +298,10 @@ func (m *idCache) takeChanges(now bucket.Instant, part int, key string, named []
 }
 
 // exportID requires m.mu.
-func (m *idCache) exportID(now bucket.Instant, part int, key, id string) Remembered {
-	r := Remembered{Key: strings.Clone(key), ID: strings.Clone(id), Gone: true}
+func (m *idCache) exportID(now bucket.Instant, part int, key, id string) ChargedID {
+	r := ChargedID{Key: strings.Clone(key), ID: strings.Clone(id), Refunded: true}
 	if c := m.findEntry(now, idKey{part, id, key}); c != nil {
-		r.Gone, r.Decision, r.Age = false, c.decision, max(0, now.Sub(c.at))
+		r.Refunded, r.Decision, r.Age = false, c.decision, max(0, now.Sub(c.at))
 	}
 	return r
 }

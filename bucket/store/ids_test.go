@@ -27,7 +27,7 @@ func TestRequestIDsSurviveHandoff(t *testing.T) {
 	from.Freeze(0)
 	now := time.Minute + 90*time.Second
 	ids, states := from.ExportIDs(bucket.Instant(now), 0), from.Export(bucket.Instant(now), 0)
-	want := []Remembered{{Key: "k0", ID: "id", Decision: first, Age: 90 * time.Second}}
+	want := []ChargedID{{Key: "k0", ID: "id", Decision: first, Age: 90 * time.Second}}
 	if !slices.Equal(ids, want) {
 		t.Errorf("ExportIDs = %+v, want %+v", ids, want)
 	}
@@ -52,7 +52,7 @@ func TestRequestIDsSurviveHandoff(t *testing.T) {
 // The holder has refunded the charge, so a retry at the next holder must pay.
 func TestImportedGoneIDIsChargedAgain(t *testing.T) {
 	s, l := storeOf(t, StoreConfig{Partitions: 1}), bucket.Limit{Burst: 9}
-	ids := []Remembered{{Key: "k", ID: "id", Decision: bucket.Decision{Allowed: true}}, {Key: "k", ID: "id", Gone: true}}
+	ids := []ChargedID{{Key: "k", ID: "id", Decision: bucket.Decision{Allowed: true}}, {Key: "k", ID: "id", Refunded: true}}
 	if err := s.ImportIDs(0, 0, ids); err != nil {
 		t.Fatal(err)
 	}
@@ -111,27 +111,27 @@ func TestImportIDsValidatesAndKeepsNewest(t *testing.T) {
 	for _, c := range []struct {
 		name string
 		part int
-		id   Remembered
+		id   ChargedID
 		want error
 	}{
-		{"no id", 0, Remembered{Key: "k", Decision: yes}, bucket.ErrID},
-		{"a long id", 0, Remembered{Key: "k", ID: strings.Repeat("x", bucket.MaxID+1), Decision: yes}, bucket.ErrID},
-		{"not UTF-8", 0, Remembered{Key: "k", ID: "\xff", Decision: yes}, bucket.ErrID},
-		{"denied", 0, Remembered{Key: "k", ID: "id"}, bucket.ErrID},
-		{"no key", 0, Remembered{ID: "id", Decision: yes}, bucket.ErrKey},
-		{"no such partition", 1, Remembered{Key: "k", ID: "id", Decision: yes}, ErrMoved},
-		{"too old", 0, Remembered{Key: "k", ID: "id", Decision: yes, Age: time.Hour}, nil},
+		{"no id", 0, ChargedID{Key: "k", Decision: yes}, bucket.ErrID},
+		{"a long id", 0, ChargedID{Key: "k", ID: strings.Repeat("x", bucket.MaxID+1), Decision: yes}, bucket.ErrID},
+		{"not UTF-8", 0, ChargedID{Key: "k", ID: "\xff", Decision: yes}, bucket.ErrID},
+		{"denied", 0, ChargedID{Key: "k", ID: "id"}, bucket.ErrID},
+		{"no key", 0, ChargedID{ID: "id", Decision: yes}, bucket.ErrKey},
+		{"no such partition", 1, ChargedID{Key: "k", ID: "id", Decision: yes}, ErrMoved},
+		{"too old", 0, ChargedID{Key: "k", ID: "id", Decision: yes, Age: time.Hour}, nil},
 	} {
-		if err := s.ImportIDs(0, c.part, []Remembered{c.id}); !errors.Is(err, c.want) {
+		if err := s.ImportIDs(0, c.part, []ChargedID{c.id}); !errors.Is(err, c.want) {
 			t.Errorf("%s: error %v, want %v", c.name, err, c.want)
 		}
 	}
 	if got := s.ExportIDs(0, 0); len(got) != 0 {
 		t.Errorf("remembered: %+v", got)
 	}
-	var ids []Remembered
+	var ids []ChargedID
 	for i := range 5 {
-		ids = append(ids, Remembered{Key: "k", ID: fmt.Sprint(i), Decision: yes, Age: -time.Second})
+		ids = append(ids, ChargedID{Key: "k", ID: fmt.Sprint(i), Decision: yes, Age: -time.Second})
 	}
 	if err := s.ImportIDs(0, 0, ids); err != nil {
 		t.Fatal(err)

@@ -23,7 +23,7 @@ func TestLendAtMostMaxLent(t *testing.T) {
 				if lent := s.Loans(0).Tokens; lent > most {
 					t.Errorf("%s: %d tokens are lent, want %d at most", text, lent, most)
 				}
-				if serial == 3 && ln.Held+ln.Next != most/2 {
+				if serial == 3 && ln.Leased+ln.SetAside != most/2 {
 					t.Errorf("%s: %s has %+v, want half of %d", text, to, ln, most)
 				}
 			}
@@ -45,7 +45,7 @@ func (p *gapTest) renew(b *borrower) {
 	}
 	b.serial++
 	ln, _ := lend(p.t, p.s, p.now, p.r, b.name, b.serial, rest, back, p.r.Limit.Burst)
-	b.left, b.until = ln.Held, p.now+bucket.Instant(lendFor)
+	b.left, b.until = ln.Leased, p.now+bucket.Instant(lendFor)
 }
 
 // takeDownTo drains the holder to left tokens, and returns how many more the ideal bucket has.
@@ -119,7 +119,7 @@ func TestLendAgainAfterLoss(t *testing.T) {
 		at   time.Duration
 		next int64
 	}{{0, 500}, {2 * time.Second, 0}, {6 * time.Second, 500}} {
-		if ln, _ := lend(t, s, bucket.Instant(step.at), r, fmt.Sprint("client ", i), 1, 0, 0, 1000); ln.Next != step.next {
+		if ln, _ := lend(t, s, bucket.Instant(step.at), r, fmt.Sprint("client ", i), 1, 0, 0, 1000); ln.SetAside != step.next {
 			t.Errorf("after %v: %+v, want %d tokens set aside", step.at, ln, step.next)
 		}
 	}

@@ -12,8 +12,8 @@ import (
 func TestRetryWhenLeaseEnds(t *testing.T) {
 	s, now := newLeaseStore(t), bucket.Instant(time.Second)
 	r := bucket.Request{Key: "hot", Limit: mustParse(t, "1000/s"), Cost: 64}
-	ln := Lending{To: "b", Serial: 1, For: 200 * time.Millisecond}
-	if _, err := s.Lend(now, 1, &r, &ln); err != nil || ln.Next != 96 {
+	ln := Lending{Borrower: "b", Serial: 1, For: 200 * time.Millisecond}
+	if _, err := s.Lend(now, 1, &r, &ln); err != nil || ln.SetAside != 96 {
 		t.Fatalf("%+v, %v; want 96 tokens set aside", ln, err)
 	}
 	r.Limit = mustParse(t, "1000/h")

@@ -105,19 +105,19 @@ func (ls *leases) lowerRetryAfter(now bucket.Instant, cost int64, d *bucket.Deci
 // settle applies the borrower's report, and optionally ends the lease. It returns false if ln is
 // stale. b's debt must include all leased tokens.
 func (ls *leases) settle(now bucket.Instant, p *bucket.Plan, b *bucket.Bucket, ln *Lending, end bool) bool {
-	ln.Held, ln.Next = 0, 0
-	k := ls.indexOf(ln.To)
+	ln.Leased, ln.SetAside = 0, 0
+	k := ls.indexOf(ln.Borrower)
 	if k < 0 {
 		return true
 	}
 	l := &ls.list[k]
 	if l.serial >= ln.Serial {
-		ln.Held = -1
+		ln.Leased = -1
 		return false
 	}
-	back := min(max(ln.Back, 0), l.tokens)
+	back := min(max(ln.Returned, 0), l.tokens)
 	ls.lent -= l.tokens
-	l.tokens, l.serial = min(max(ln.Rest, 0), l.tokens-back), ln.Serial
+	l.tokens, l.serial = min(max(ln.Kept, 0), l.tokens-back), ln.Serial
 	ls.lent += l.tokens
 	if end {
 		back += l.pending // the borrower does not have these yet
@@ -130,12 +130,12 @@ func (ls *leases) settle(now bucket.Instant, p *bucket.Plan, b *bucket.Bucket, l
 // extend grants replicated pending tokens, then sets new ones aside, up to 1.5 times want.
 func (ls *leases) extend(now bucket.Instant, p *bucket.Plan, b *bucket.Bucket, ln *Lending, want int64) {
 	lasts := min(ln.For, maxLeaseTime)
-	k := ls.indexOf(ln.To)
+	k := ls.indexOf(ln.Borrower)
 	if k < 0 {
 		if len(ls.list) >= maxLeasesPerKey {
 			return
 		}
-		k, ls.list = len(ls.list), append(ls.list, lease{to: strings.Clone(ln.To), serial: ln.Serial})
+		k, ls.list = len(ls.list), append(ls.list, lease{to: strings.Clone(ln.Borrower), serial: ln.Serial})
 	}
 	level := p.Level(b.Owed(now, p))
 	l := &ls.list[k]
@@ -150,7 +150,7 @@ func (ls *leases) extend(now bucket.Instant, p *bucket.Plan, b *bucket.Bucket, l
 		ls.lent += more
 		b.Shift(now, p, p.Units(more))
 	}
-	ln.Held, ln.Next, ln.For = l.tokens, l.pending, l.until.Sub(now)*8/9
+	ln.Leased, ln.SetAside, ln.For = l.tokens, l.pending, l.until.Sub(now)*8/9
 	ls.sort()
 }
 
@@ -181,7 +181,7 @@ func (ls *leases) fairShare(left, sharers, want int64) int64 {
 }
 
 func (ls *leases) markReplicated(ln *Lending) {
-	if k := ls.indexOf(ln.To); k >= 0 && ls.list[k].pendingSerial <= ln.Serial { // a replica that knows a later Lending knows this one too
+	if k := ls.indexOf(ln.Borrower); k >= 0 && ls.list[k].pendingSerial <= ln.Serial { // a replica that knows a later Lending knows this one too
 		ls.list[k].isReplicated = true
 	}
 }

@@ -9,24 +9,24 @@ import (
 // A Lending is a borrower's lease request and usage report to the key's holder. Store.Lend fills in
 // the response.
 type Lending struct {
-	// To names the borrower.
-	To string
+	// Borrower names the borrower.
+	Borrower string
 
 	// Serial increases per borrower, so stale and duplicate Lendings have no effect.
 	Serial uint64
 
-	// Rest is the tokens that the borrower keeps, and Back those it returns, both 0 or more. It has
+	// Kept is the tokens that the borrower keeps, and Returned those it returns, both 0 or more. It has
 	// spent the others.
-	Rest, Back int64
+	Kept, Returned int64
 
 	// For is the requested, positive duration, from sending, on the borrower's clock. Lend sets it
 	// to the granted one: at most a second, but longer than requested if an earlier Lending
 	// requested more.
 	For time.Duration
 
-	// Lend sets Held to the spendable tokens (Rest plus new ones), and Next to those set aside. The
+	// Lend sets Leased to the spendable tokens (Kept plus new ones), and SetAside to those set aside. The
 	// borrower gets these with its first Lending after Store.Lent.
-	Held, Next int64
+	Leased, SetAside int64
 }
 
 // Lend leases tokens of r's bucket. It records the borrower's spend, grants the tokens set aside
@@ -39,8 +39,8 @@ type Lending struct {
 // so leasing never costs more than one second of refill.
 //
 // A Cost of 0 ends the lease. Otherwise it lasts slightly longer than ln.For, for clock drift, and
-// unreturned tokens then count as spent. A stale Lending has no effect and gets Held -1. If the
-// key's limit has changed, Held and Next are 0: the borrower must stop spending, and may return its
+// unreturned tokens then count as spent. A stale Lending has no effect and gets Leased -1. If the
+// key's limit has changed, Leased and SetAside are 0: the borrower must stop spending, and may return its
 // tokens next time.
 //
 // Only Lendable limits grant leases. Lend returns the resulting level and the errors of Take.
@@ -89,7 +89,7 @@ func (s *Store) tryLend(now bucket.Instant, part int, number planNumber, r *buck
 	mayLend := !end && s.extras.hasLeaseRoom()
 	if x := s.extras.find(i, rec); x != nil && !plan.Slides() || mayLend {
 		x = s.extras.ensure(i, rec)
-		isRecalled := r.Cost > 0 && ln.Rest > 0 // the borrower does not know of the end yet, and may still return its tokens
+		isRecalled := r.Cost > 0 && ln.Kept > 0 // the borrower does not know of the end yet, and may still return its tokens
 		if !x.leases.settle(now, plan, &rec.bucket, ln, end && !isRecalled) {
 			return true, nil
 		}

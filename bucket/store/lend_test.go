@@ -82,15 +82,15 @@ func (p *leaseTest) borrow(b *borrower, want int64) {
 		b.left = 0
 	}
 	b.serial++
-	ln := Lending{To: b.name, Serial: b.serial, Rest: b.left, For: lendFor}
+	ln := Lending{Borrower: b.name, Serial: b.serial, Kept: b.left, For: lendFor}
 	if want == 0 {
-		ln.Rest, ln.Back, b.left = 0, b.left, 0
+		ln.Kept, ln.Returned, b.left = 0, b.left, 0
 	}
 	b.old = append(b.old, ln)
 	if p.rng.IntN(8) == 0 { // the message is lost
 		return
 	}
-	rest := ln.Rest
+	rest := ln.Kept
 	r := p.r
 	r.Cost = want
 	if _, err := p.s.Lend(p.now, 1, &r, &ln); err != nil {
@@ -100,7 +100,7 @@ func (p *leaseTest) borrow(b *borrower, want int64) {
 		p.s.Lent(1, r.Key, &ln)
 	}
 	if p.rng.IntN(8) > 0 && want > 0 {
-		b.left += ln.Held - rest
+		b.left += ln.Leased - rest
 		b.until = max(b.until, p.now+bucket.Instant(lendFor))
 	}
 	again := b.old[p.rng.IntN(len(b.old))]
@@ -209,7 +209,7 @@ func TestLeasesNeverOveradmit(t *testing.T) {
 // lend requests want tokens for borrower to, and acknowledges their replication.
 func lend(t *testing.T, s *Store, now bucket.Instant, r bucket.Request, to string, serial uint64, rest, back, want int64) (Lending, bucket.Decision) {
 	t.Helper()
-	ln := Lending{To: to, Serial: serial, Rest: rest, Back: back, For: lendFor}
+	ln := Lending{Borrower: to, Serial: serial, Kept: rest, Returned: back, For: lendFor}
 	r.Cost = want
 	d, err := s.Lend(now, 1, &r, &ln)
 	if err != nil {
@@ -242,7 +242,7 @@ func TestLend(t *testing.T) {
 	s := newLeaseStore(t)
 	for i, st := range steps {
 		ln, d := lend(t, s, now, r, st.to, st.serial, st.rest, st.back, st.want)
-		got := [3]int64{ln.Held, ln.Next, d.Remaining}
+		got := [3]int64{ln.Leased, ln.SetAside, d.Remaining}
 		if want := [3]int64{st.held, st.next, st.left}; got != want {
 			t.Errorf("step %d: held, next, level %v, want %v", i, got, want)
 		}
@@ -260,7 +260,7 @@ func TestOnlyFastRatesGrantLeases(t *testing.T) {
 			t.Errorf("%s: Lendable %v, want %v", l, got, want)
 		}
 		ln, _ := lend(t, s, 0, bucket.Request{Key: "k", Limit: limit}, "a", 1, 0, 0, 50)
-		if got := ln.Next > 0; got != want {
+		if got := ln.SetAside > 0; got != want {
 			t.Errorf("%s: %+v", l, ln)
 		}
 	}
@@ -375,7 +375,7 @@ func TestLeaseEndsAfterLimitChange(t *testing.T) {
 			t.Fatal(l, before, err)
 		}
 		ln, _ := lend(t, s, 0, old, "a", 3, 200, 0, 400)
-		if ln.Held != 0 || ln.Next != 0 {
+		if ln.Leased != 0 || ln.SetAside != 0 {
 			t.Errorf("%s: %+v, want nothing lent under the old limit", l, ln)
 		}
 		r.Cost = 0
@@ -404,8 +404,8 @@ func TestSameKeyInTwoPartitionsHasSeparateLeases(t *testing.T) {
 	}
 	r := bucket.Request{Key: "k", Limit: mustParse(t, "2000/s burst 1000"), Cost: 200}
 	for part := range 3 {
-		ln := Lending{To: "a", Serial: 1, For: lendFor}
-		if _, err := s.Lend(0, part, &r, &ln); err != nil || ln.Next != 300 {
+		ln := Lending{Borrower: "a", Serial: 1, For: lendFor}
+		if _, err := s.Lend(0, part, &r, &ln); err != nil || ln.SetAside != 300 {
 			t.Errorf("%+v, %v", ln, err)
 		}
 	}
@@ -442,8 +442,8 @@ func TestRefundExcludesRefillBlockedByLease(t *testing.T) {
 func TestSetAsideIsNotLentAfterMerge(t *testing.T) {
 	s, other, now := newLeaseStore(t), newLeaseStore(t), bucket.Instant(time.Second)
 	r := bucket.Request{Key: "k", Limit: mustParse(t, "1000/s burst 10000"), Cost: 40}
-	ln := Lending{To: "a", Serial: 1, For: lendFor}
-	if _, err := s.Lend(now, 1, &r, &ln); err != nil || ln.Next != 60 {
+	ln := Lending{Borrower: "a", Serial: 1, For: lendFor}
+	if _, err := s.Lend(now, 1, &r, &ln); err != nil || ln.SetAside != 60 {
 		t.Fatalf("%+v, %v; want 60 set aside", ln, err)
 	}
 	r.Cost = 10_000
@@ -455,8 +455,8 @@ func TestSetAsideIsNotLentAfterMerge(t *testing.T) {
 	}
 	s.Lent(1, r.Key, &ln)
 	r.Cost = 40
-	ln = Lending{To: "a", Serial: 2, For: lendFor}
-	if d, err := s.Lend(now, 1, &r, &ln); err != nil || ln.Held != 0 || d.Remaining != 0 {
+	ln = Lending{Borrower: "a", Serial: 2, For: lendFor}
+	if d, err := s.Lend(now, 1, &r, &ln); err != nil || ln.Leased != 0 || d.Remaining != 0 {
 		t.Errorf("%+v, %+v, %v; want nothing lent of an empty bucket", ln, d, err)
 	}
 }
@@ -464,8 +464,8 @@ func TestSetAsideIsNotLentAfterMerge(t *testing.T) {
 func TestLeaseIsGrantedOnlyAfterReplication(t *testing.T) {
 	s, r := newLeaseStore(t), bucket.Request{Key: "k", Limit: mustParse(t, "1000/s burst 10000"), Cost: 40}
 	for i, want := range []int64{0, 0, 60} {
-		ln := Lending{To: "a", Serial: uint64(i + 1), For: lendFor}
-		if _, err := s.Lend(0, 1, &r, &ln); err != nil || ln.Held != want {
+		ln := Lending{Borrower: "a", Serial: uint64(i + 1), For: lendFor}
+		if _, err := s.Lend(0, 1, &r, &ln); err != nil || ln.Leased != want {
 			t.Errorf("lending %d: %+v, %v; want %d tokens", i+1, ln, err, want)
 		}
 		if i == 1 {

@@ -128,10 +128,10 @@ func (x *refundExchange) refundIncoming(st *State, byKey map[string]*State, open
 	}
 	defer x.store.plans.release(number)
 	plan := x.store.plans.at(number)
-	slices.SortStableFunc(open, func(a, b *Reserved) int { return cmp.Compare(a.Least, b.Least) }) // oldest first
+	slices.SortStableFunc(open, func(a, b *Reserved) int { return cmp.Compare(a.MaxRefund, b.MaxRefund) }) // oldest first
 	var refunded int64
 	for _, r := range open {
-		m, most := refunds[r.ID], max(r.Least-refunded, 0)
+		m, most := refunds[r.ID], max(r.MaxRefund-refunded, 0)
 		delete(refunds, r.ID)
 		units := min(plan.Units(m.tokens), most)
 		if m.branch != 0 && hasAccount(st) {
@@ -140,13 +140,13 @@ func (x *refundExchange) refundIncoming(st *State, byKey map[string]*State, open
 		counted := min(countedPart(units, most, plan.Units(r.Charged), st.Waived), st.Debt)
 		st.Debt -= counted
 		st.Waived -= min(units-counted, st.Waived)
-		r.Least = most - units
+		r.MaxRefund = most - units
 		refunded += units
 	}
 	least := int64(bucket.MaxDebt)
 	for _, r := range slices.Backward(open) { // a refund also lowers the lowest debt since earlier takes
-		least = min(least, r.Least)
-		r.Least, r.Debt = least, st.Debt
+		least = min(least, r.MaxRefund)
+		r.MaxRefund, r.Debt = least, st.Debt
 	}
 }
 

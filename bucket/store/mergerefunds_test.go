@@ -61,7 +61,7 @@ func (k *reservingKey) take(s *Store, l bucket.Limit, cost int64) {
 // openCost returns the tokens of a reservation, or -1 unless s has it open.
 func (k *reservingKey) openCost(s *Store, id string) int64 {
 	for _, r := range s.ExportReserved(k.now, 0) {
-		if r.ID == id && !r.Settled && !r.Undone {
+		if r.ID == id && !r.Settled && !r.Canceled {
 			return r.Cost
 		}
 	}
@@ -232,7 +232,7 @@ func TestMergeRefundsLikeSettlement(t *testing.T) {
 		_, shuffled = (&refundExchange{store: settled, now: k.now}).run(open.Export(k.now, 0), shuffled)
 		for _, want := range settled.ExportReserved(k.now, 0) { // later settlements must refund the same, too
 			i := slices.IndexFunc(shuffled, func(r Reserved) bool { return r.ID == want.ID })
-			if got := shuffled[i]; want.Least > 0 && want.kind() != kindHold && (got.Least != want.Least || got.Debt != want.Debt) {
+			if got := shuffled[i]; want.MaxRefund > 0 && want.kind() != kindHold && (got.MaxRefund != want.MaxRefund || got.Debt != want.Debt) {
 				rt.Fatalf("after the refunds, the incoming reservation is %+v, want %+v", got, want)
 			}
 		}
@@ -260,7 +260,7 @@ func TestMergeRefundsOnlyWhatWasSettled(t *testing.T) {
 		{"reservation of another state", true, func(r []Reserved) []Reserved { r[0].Debt--; return r }, 70},
 		{"reservation under another limit", true, func(r []Reserved) []Reserved { r[0].Limit.Burst++; return r }, 70},
 		{"cancellation, of which this may be a retry", false, func(r []Reserved) []Reserved {
-			r[0].Settled, r[0].Undone, r[0].Charged = false, true, 0
+			r[0].Settled, r[0].Canceled, r[0].Charged = false, true, 0
 			return r
 		}, 70},
 		{"negative final cost", false, func(r []Reserved) []Reserved { r[0].Charged = -5; return r }, 70},
@@ -304,7 +304,7 @@ func TestRefundAfterReusedIDCountsOnce(t *testing.T) {
 		_, err := holder.TakeFor(0, []Item{{Request: r}}, Attempt{1, 1})
 		k.must(errors.Join(err, holder.Cancel(0, 0, r, Attempt{1, 1})))
 		states, earlier := holder.Export(0, 0), holder.ExportReserved(0, 0)
-		earlier[0].Settled, earlier[0].Undone = true, false // as after a free call whose ID has expired
+		earlier[0].Settled, earlier[0].Canceled = true, false // as after a free call whose ID has expired
 		reserve(t, holder, 0, r.Limit, r.Cost, r.ID, r.Reserve)
 		successor := k.merge(holder)
 		k.take(holder, r.Limit, spent)

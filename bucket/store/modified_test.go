@@ -12,7 +12,7 @@ import (
 // and refunds, updates from other stores (Import, Follow, Replace), and marking a partition as
 // served (Hold), not served (Freeze) or lost (SetCold).
 func TestModifiedReportsEachWriteOnce(t *testing.T) {
-	l, by := mustParse(t, "1000/s"), Attempt{Asker: 1, Number: 1}
+	l, by := mustParse(t, "1000/s"), Attempt{Coordinator: 1, Number: 1}
 	request := func(key string, cost int64) *bucket.Request { return &bucket.Request{Key: key, Limit: l, Cost: cost} }
 	take := func(s *Store, r *bucket.Request) error { _, err := s.Take(0, 0, r); return err }
 	state := []State{{Key: "new", Limit: l, Debt: 1}}
@@ -26,12 +26,12 @@ func TestModifiedReportsEachWriteOnce(t *testing.T) {
 		"deny, convert": func(s *Store) error {
 			return take(s, &bucket.Request{Key: "k", Limit: bucket.Limit{Burst: 2}, Cost: 2})
 		},
-		"give":     func(s *Store) error { _, _, err := s.Give(0, 0, request("k", 1)); return err },
+		"give":     func(s *Store) error { _, _, err := s.Credit(0, 0, request("k", 1)); return err },
 		"drain":    func(s *Store) error { _, _, err := s.Drain(0, 0, request("k", 1)); return err },
 		"charge":   func(s *Store) error { return s.Charge(0, 0, request("k", 1)) },
 		"overdraw": func(s *Store) error { return s.Overdraw(0, 0, request("k", 1)) },
 		"lend": func(s *Store) error {
-			_, err := s.Lend(0, 0, request("k", 10), &Lending{To: "b", Serial: 1, For: time.Second})
+			_, err := s.Lend(0, 0, request("k", 10), &Lending{Borrower: "b", Serial: 1, For: time.Second})
 			return err
 		},
 		"settle": func(s *Store) error {

@@ -59,7 +59,7 @@ func (s *Store) Freeze(part int) { s.setFrozen(part, true) }
 // FreezeChanged is Freeze for a holder that a failover may replace, and reports whether it has
 // discarded unsent changes.
 //
-// Until Hold, ExportIDs then has one Gone entry for each sync key: a key with a request ID or a
+// Until Hold, ExportIDs then has one Refunded entry for each sync key: a key with a request ID or a
 // reservation that s admitted only once a replica had it. Leave these keys out of a merge with a
 // copy that continues the replica. That copy has all their confirmed changes, and may have retried
 // or rolled back the others. The merge would keep one debt, but the IDs and rollbacks of both.

@@ -115,7 +115,7 @@ func TestOverflowBucketIsChargedAtomically(t *testing.T) {
 		t.Errorf("a reservation of a key that shares a bucket: %v, want ErrFull", err)
 	}
 	if _, err := s.Lend(0, 0, &bucket.Request{Key: "h", Limit: bucket.Limit{Tokens: 1000, Per: time.Second, Burst: 5000}, Cost: 10},
-		&Lending{To: "b", Serial: 1, For: time.Second}); err != nil {
+		&Lending{Borrower: "b", Serial: 1, For: time.Second}); err != nil {
 		t.Error(err)
 	}
 }

@@ -59,7 +59,7 @@ func TestReturnToMonth(t *testing.T) {
 	useRate, back := (*replicaPair).useRate, spend(monthly, 1)
 	reset := func(p *replicaPair) { p.must(p.holder.Reset(0, annKey)) }
 	give := func(p *replicaPair) {
-		_, _, err := p.holder.Give(p.now, 0, &bucket.Request{Key: annKey, Limit: bucket.MustParseLimit(monthly), Cost: 30})
+		_, _, err := p.holder.Credit(p.now, 0, &bucket.Request{Key: annKey, Limit: bucket.MustParseLimit(monthly), Cost: 30})
 		p.must(err)
 	}
 	renew := func(p *replicaPair) { p.settle(bucket.Settlement{Key: annKey, ID: "id", Renew: time.Hour}) }
@@ -126,7 +126,7 @@ func TestStaleParkedDebtAtHeir(t *testing.T) {
 	for left, lower := range map[int64]func(*Store, bucket.Instant) error{
 		100: func(s *Store, _ bucket.Instant) error { return s.Reset(0, annKey) },
 		49: func(s *Store, now bucket.Instant) error {
-			_, _, err := s.Give(now, 0, &bucket.Request{Key: annKey, Limit: bucket.MustParseLimit(monthly), Cost: 30})
+			_, _, err := s.Credit(now, 0, &bucket.Request{Key: annKey, Limit: bucket.MustParseLimit(monthly), Cost: 30})
 			return err
 		},
 	} {
@@ -173,27 +173,27 @@ func TestReturnToQuota(t *testing.T) {
 	p.wantLeft("quota 120", 40)
 }
 
-// The borrower returns (Back) all tokens that it was granted (Held) while the key had a rate limit.
+// The borrower returns (Returned) all tokens that it was granted (Leased) while the key had a rate limit.
 func TestReturnedLeaseLeavesQuotaSpent(t *testing.T) {
 	p := newPair(t)
 	p.spend("quota 100", 80)
 	p.useRate()
 	r := bucket.Request{Key: annKey, Limit: bucket.MustParseLimit("1000/s"), Cost: 40}
 	lend := func(ln Lending) Lending {
-		ln.To, ln.For = "b", time.Second
+		ln.Borrower, ln.For = "b", time.Second
 		_, err := p.holder.Lend(p.now, 0, &r, &ln)
 		p.must(err)
 		p.holder.Lent(0, annKey, &ln)
 		return ln
 	}
 	lend(Lending{Serial: 1})
-	held := lend(Lending{Serial: 2}).Held
+	held := lend(Lending{Serial: 2}).Leased
 	if held == 0 {
 		t.Fatal("nothing was lent")
 	}
 	p.spend("quota 100", 1)
 	r.Cost = 0
-	lend(Lending{Serial: 3, Back: held})
+	lend(Lending{Serial: 3, Returned: held})
 	p.wantLeft("quota 100", 19)
 }
 

@@ -66,7 +66,7 @@ func (p *replicaPair) replicate(changes []Change) {
 		}
 		p.must(apply(p.now, 0, []State{c.State}))
 		p.must(p.heir.ImportReserved(p.now, 0, c.Reserved))
-		p.holder.Arrived(c)
+		p.holder.Acknowledge(c)
 	}
 }
 

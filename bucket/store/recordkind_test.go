@@ -166,11 +166,11 @@ func TestReservedKindsFollowTheirRules(t *testing.T) {
 			got.kept += len(s.ExportReserved(now, part))
 		}
 		ended := r
-		ended.Undone = true
+		ended.Canceled = true
 		noErrors(t, s.ImportReserved(now, 0, []Reserved{ended, r}))
 		for _, left := range s.ExportReserved(now, 0) {
 			got.afterEnd++
-			if !left.Undone {
+			if !left.Canceled {
 				t.Errorf("a stale copy revived %+v", left)
 			}
 		}
@@ -249,7 +249,7 @@ func TestRequestsCannotNameRecords(t *testing.T) {
 		errs := map[string]error{}
 		_, errs["Take"] = s.Take(now, 0, r)
 		_, errs["TakeAll"] = s.TakeAll(now, []Item{{Request: r}}, false)
-		_, _, errs["Give"] = s.Give(now, 0, r)
+		_, _, errs["Give"] = s.Credit(now, 0, r)
 		_, _, errs["Drain"] = s.Drain(now, 0, r)
 		_, errs["Lend"] = s.Lend(now, 0, r, &Lending{})
 		_, errs["Level"] = s.Level(now, 0, r.Key, r.Limit)

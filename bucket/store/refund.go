@@ -53,8 +53,8 @@ func (s *Store) Cancel(now bucket.Instant, part int, r *bucket.Request, by Attem
 	return nil
 }
 
-// RetellHolds makes Changes resend a partition's unacknowledged hold changes.
-func (s *Store) RetellHolds(part int) {
+// RequeueHolds makes Changes resend a partition's unacknowledged hold changes.
+func (s *Store) RequeueHolds(part int) {
 	if !s.table.hasPartition(part) {
 		return
 	}
@@ -152,7 +152,7 @@ func (tx *txn) holdCharge(item *Item, round uint64) {
 	if c.plan.Slides() {
 		c.take = tx.s.extras.steps.latest(tx.s.table.shardIndex(part), tx.s.table.find(part, r.Key))
 	}
-	if tx.by.Asker == 0 {
+	if tx.by.Coordinator == 0 {
 		c.until = tx.now + bucket.Instant(localHoldFor)
 	}
 	c.attempts = c.attemptBuf[:]

@@ -172,7 +172,7 @@ func (rs *reservations) repeatUnconfirmed(now bucket.Instant, i int, c *Change) 
 // mayHaveRefunded reports whether r or an earlier use of its ID may have refunded tokens. A replica
 // must then adopt the lower debt, because it would ignore a retried refund.
 func mayHaveRefunded(r Reserved) bool {
-	return r.Limit.Window != bucket.Concurrency && (r.Settled && r.Charged < r.Cost || r.Undone || r.Round > 1 && r.kind() != kindHold)
+	return r.Limit.Window != bucket.Concurrency && (r.Settled && r.Charged < r.Cost || r.Canceled || r.Round > 1 && r.kind() != kindHold)
 }
 
 func (all *shardReservations) addUnconfirmed(res *reservation) {

@@ -16,7 +16,7 @@ import (
 func (res *reservation) export(now bucket.Instant, p *bucket.Plan) Reserved {
 	return Reserved{
 		Key: res.perKey.key.key, ID: res.id, Limit: p.Limit(), Cost: res.cost, Round: res.round, Left: res.expiry().Sub(now),
-		Charged: res.charged, Settled: res.state == settled, Undone: res.state == undone,
+		Charged: res.charged, Settled: res.state == settled, Canceled: res.state == undone,
 	}
 }
 
@@ -34,7 +34,7 @@ func (rs *reservations) export(now bucket.Instant, i int, res *reservation) Rese
 	if rec := rs.table.find(part, r.Key); rec != nil {
 		r.Debt = rs.extras.owed(now, i, rec)
 		if res.perKey.returnable.has(res) { // its take may just have left a sliding window
-			r.Least = res.perKey.returnable.maxRefund(res)
+			r.MaxRefund = res.perKey.returnable.maxRefund(res)
 		}
 		plan := rs.plans.at(res.plan)
 		r.Charged = int64(plan.TokensUp(min(res.waived, plan.Units(res.cost))))
@@ -55,7 +55,7 @@ func (rs *reservations) importOne(now bucket.Instant, part int, plan planNumber,
 	switch {
 	case r.Settled:
 		res.state, res.charged = settled, r.Charged
-	case r.Undone:
+	case r.Canceled:
 		res.state = undone
 	case r.Left <= 0:
 		res.state, res.until = expired, res.until+bucket.Instant(SettleGrace)
@@ -124,7 +124,7 @@ func (rs *reservations) importNew(now bucket.Instant, part int, r incomingReserv
 // not include this reservation, so nothing is refundable. The exception is the replica of a quota,
 // whose debt may come from a later message.
 func (rs *reservations) importReturnable(now bucket.Instant, part int, r incomingReservation, res *reservation) {
-	if r.Least <= 0 && (res.state == expired || rs.plans.at(res.plan).HasWindows()) {
+	if r.MaxRefund <= 0 && (res.state == expired || rs.plans.at(res.plan).HasWindows()) {
 		return // appending it would cap the refunds of all listed reservations at 0
 	}
 	i, rec := rs.table.shardIndex(part), rs.table.find(part, r.Key)
@@ -136,8 +136,8 @@ func (rs *reservations) importReturnable(now bucket.Instant, part int, r incomin
 		}
 		return
 	}
-	if rec != nil && (rs.extras.owed(now, i, rec) <= r.Debt || r.Least > 0 && r.isSameQuota) {
+	if rec != nil && (rs.extras.owed(now, i, rec) <= r.Debt || r.MaxRefund > 0 && r.isSameQuota) {
 		res.waived = rs.plans.at(res.plan).Units(r.Charged)
-		rs.extras.makeReturnable(now, i, rec, res, max(r.Least, 0))
+		rs.extras.makeReturnable(now, i, rec, res, max(r.MaxRefund, 0))
 	}
 }

@@ -252,7 +252,7 @@ func TestReservationsSurviveFailover(t *testing.T) {
 		pass := func(lose bool) {
 			for _, c := range s.Changes(0, 100, nil) {
 				if lose {
-					s.Retell(&c)
+					s.Requeue(&c)
 					continue
 				}
 				do := replica.Follow
@@ -395,7 +395,7 @@ func TestCanceledLateAttemptAfterFailover(t *testing.T) {
 		follow(first, holder)
 		follow(first, replica)
 		r := bucket.Request{Key: "k", Limit: l, Cost: 1, ID: "x", Reserve: time.Minute, Durability: bucket.Sync}
-		for _, by := range []Attempt{{Asker: 1, Number: 1}, {Asker: 1, Number: 2}} {
+		for _, by := range []Attempt{{Coordinator: 1, Number: 1}, {Coordinator: 1, Number: 2}} {
 			holds, err := holder.TakeFor(0, []Item{{Request: &r}}, by)
 			if err != nil || len(holds) != 1 {
 				t.Fatal(text, holds, err)
@@ -403,7 +403,7 @@ func TestCanceledLateAttemptAfterFailover(t *testing.T) {
 			follow(holder, replica)
 			holder.Refund(0, holds)
 		}
-		if err := replica.Cancel(0, 0, &r, Attempt{Asker: 1, Number: 2}); err != nil {
+		if err := replica.Cancel(0, 0, &r, Attempt{Coordinator: 1, Number: 2}); err != nil {
 			t.Fatal(err)
 		}
 		if got := settle(t, replica, 0, "x", 1); got.Known != isKnown {

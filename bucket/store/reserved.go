@@ -23,18 +23,18 @@ type Reserved struct {
 	// during SettleGrace.
 	Left time.Duration
 
-	// Least is the maximum refund, in the units of Limit. It is 0 for slots.
-	Least int64
+	// MaxRefund is the maximum refund, in the units of Limit. It is 0 for slots.
+	MaxRefund int64
 
 	// Debt is the bucket's debt in units at the export, set only while the reservation is
 	// refundable. A copy with a larger debt does not include the reservation.
 	Debt int64
 
 	// Charged is the final cost if Settled. While the reservation is active, it is how many
-	// refunded tokens would go to State.Waived. Undone means that it was canceled, and counts as
+	// refunded tokens would go to State.Waived. Canceled means that it was canceled, and counts as
 	// never made.
-	Charged         int64
-	Settled, Undone bool
+	Charged           int64
+	Settled, Canceled bool
 
 	// Step names the reservation's take in State.Steps. It is 0 unless Limit is a sliding window.
 	Step uint64
@@ -95,7 +95,7 @@ func (r *Reserved) check() error {
 }
 
 func (r *Reserved) isPastRetention() bool {
-	if r.Settled || r.Undone || r.kind() == kindHold || r.Limit.Window == bucket.Concurrency {
+	if r.Settled || r.Canceled || r.kind() == kindHold || r.Limit.Window == bucket.Concurrency {
 		return r.Left <= 0
 	}
 	return r.Left <= -SettleGrace

@@ -17,8 +17,8 @@ type Scan struct {
 	// may still have some of these.
 	Skip []byte
 
-	// Most ends a batch after the shard in which it has reached that many keys. 0 means no limit.
-	Most int
+	// MaxKeys ends a batch after the shard in which it has reached that many keys. 0 means no limit.
+	MaxKeys int
 }
 
 // Keys calls visit for each key of the next batch, in no particular order and under no lock. It returns
@@ -56,7 +56,7 @@ func (c Scan) eachShard(ctx context.Context, search func(i int, searched []byte)
 		if !c.hasUnlisted(i) {
 			continue
 		}
-		if c.Most > 0 && count >= c.Most {
+		if c.MaxKeys > 0 && count >= c.MaxKeys {
 			return searched, true
 		}
 		count += search(i, searched)

@@ -102,7 +102,7 @@ func (k *timedKey) replicate(to *store.Store, inOrder bool) {
 		}
 		k.must(apply(k.now, 0, []store.State{c.State}))
 		k.must(to.FollowReserved(k.now, 0, c.Reserved))
-		k.store.Arrived(&c)
+		k.store.Acknowledge(&c)
 	}
 }
 
@@ -212,7 +212,7 @@ func (m *eventLog) Clear(t *rapid.T) {
 
 func (m *eventLog) Hold(t *rapid.T) {
 	m.ids++
-	e := &loggedEvent{tokens: m.drawCost(t), by: store.Attempt{Asker: 1, Number: uint64(m.ids)}}
+	e := &loggedEvent{tokens: m.drawCost(t), by: store.Attempt{Coordinator: 1, Number: uint64(m.ids)}}
 	items := []store.Item{{Request: m.request(e.tokens)}}
 	items[0].Request.ID = fmt.Sprint(e.by)
 	_, err := m.store.TakeFor(m.now, items, e.by)
@@ -329,7 +329,7 @@ func TestSlidingGiveChoosesItsTokens(t *testing.T) {
 		}
 		r := k.request(1)
 		r.Served = served
-		if given, d, err := k.store.Give(k.now, 0, r); given != 1 || d.ResetAfter != want || err != nil {
+		if given, d, err := k.store.Credit(k.now, 0, r); given != 1 || d.ResetAfter != want || err != nil {
 			t.Errorf("Served %v: gave %d, %+v, %v; expected a reset after %v", served, given, d, err, want)
 		}
 	}

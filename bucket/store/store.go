@@ -287,7 +287,7 @@ func (s *Store) Top(n int) []Hot { return s.top.List(n) }
 // ErrMoved means that another node decides on the partition. No tokens were taken.
 var ErrMoved = errors.New("partition is not held here")
 
-// Most returns MaxKeys and MaxReservations.
-func (s *Store) Most() (keys, reservations int) {
+// Capacity returns MaxKeys and MaxReservations.
+func (s *Store) Capacity() (keys, reservations int) {
 	return int(s.capacity.maxKeys), int(s.reservations.counts.maxActive)
 }

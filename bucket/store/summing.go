@@ -84,7 +84,7 @@ func (rf *refunds) recordSum(now bucket.Instant, part int, sums map[string]sum, 
 		switch c := rf.findNamed(part, h.key, h.name); {
 		case !ok, h.isFinal, h.isReleased, c != nil && !c.final:
 		case c != nil, h.refundable-h.cost < s.common(): // a token of a quota or window is one unit
-			r.Least = 0
+			r.MaxRefund = 0
 		default:
 			r.Debt = bucket.MaxDebt // see importReceipt
 			if all.canceled.has(now, h.attempt) {

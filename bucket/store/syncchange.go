@@ -30,7 +30,7 @@ func (s *Store) Change(now bucket.Instant, part int, key, id string, lowers bool
 	return s.copyChange(now, part, key, copyOptions{ids: []string{id}, maxReserved: maxReservedPerChange(key), lowers: lowers})
 }
 
-// TakeChange is Change for a caller that calls Retell on message loss. Changes then omits the
+// TakeChange is Change for a caller that calls Requeue on message loss. Changes then omits the
 // bucket until it changes again. It still repeats unacknowledged reservations, and refunds, which a
 // replica may have to ignore if reordered.
 func (s *Store) TakeChange(now bucket.Instant, part int, key, id string, lowers bool) (c Change, ok bool) {
@@ -110,9 +110,9 @@ func (s *Store) copyChange(now bucket.Instant, part int, key string, o copyOptio
 	c.Reserved = holds
 	s.reservations.copyInto(now, key, o.ids, o.maxReserved, &c)
 	if r != nil {
-		hasEnded := func(r Reserved) bool { return r.Settled || r.Undone || mayHaveRefunded(r) } // its end may have returned tokens
+		hasEnded := func(r Reserved) bool { return r.Settled || r.Canceled || mayHaveRefunded(r) } // its end may have returned tokens
 		c.Replaces = o.lowers || r.bits&lowered != 0 || slices.ContainsFunc(c.Reserved, hasEnded)
-		if o.dequeue && hasAllHolds && !c.Replaces && !slices.ContainsFunc(c.IDs, func(r Remembered) bool { return r.Gone }) {
+		if o.dequeue && hasAllHolds && !c.Replaces && !slices.ContainsFunc(c.IDs, func(r ChargedID) bool { return r.Refunded }) {
 			s.tracker.unlistRecord(i, r)
 		}
 	}

@@ -54,7 +54,7 @@ func (f *failover) newCall() *failoverCall {
 
 func (f *failover) try(s *Store, c *failoverCall) Attempt {
 	f.attempts++
-	by, items := Attempt{Asker: 1, Number: f.attempts}, []Item{{Request: &c.Request}}
+	by, items := Attempt{Coordinator: 1, Number: f.attempts}, []Item{{Request: &c.Request}}
 	_, err := s.TakeFor(0, items, by)
 	if f.must(err); !items[0].Decision.Allowed {
 		f.Fatalf("call %s for %s is denied", c.ID, c.Key)
@@ -112,7 +112,7 @@ func (f *failover) resume(s *Store) {
 func (f *failover) merge(from, to *Store, except []string) {
 	states := slices.DeleteFunc(from.Export(0, 0), func(st State) bool { return slices.Contains(except, st.Key) })
 	reserved := slices.DeleteFunc(from.ExportReserved(0, 0), func(r Reserved) bool { return slices.Contains(except, r.Key) })
-	ids := slices.DeleteFunc(from.ExportIDs(0, 0), func(r Remembered) bool { return slices.Contains(except, r.Key) })
+	ids := slices.DeleteFunc(from.ExportIDs(0, 0), func(r ChargedID) bool { return slices.Contains(except, r.Key) })
 	f.must(to.Restore(0, 0, states, reserved), to.ImportIDs(0, 0, ids))
 }
 
@@ -137,7 +137,7 @@ func (f *failover) verify(s *Store) {
 
 func syncKeysOf(s *Store, part int) (keys []string) {
 	for _, r := range s.ExportIDs(0, part) {
-		if r.Gone {
+		if r.Refunded {
 			keys = append(keys, r.Key)
 		}
 	}
@@ -215,7 +215,7 @@ func TestSyncKeys(t *testing.T) {
 	s.FreezeChanged(0)
 	expect("once that has stopped", "cost", "id", "slot")
 	s.Drop(0)
-	_ = s.ImportIDs(0, 0, slices.DeleteFunc(ids, func(r Remembered) bool { return r.Gone }))
+	_ = s.ImportIDs(0, 0, slices.DeleteFunc(ids, func(r ChargedID) bool { return r.Refunded }))
 	s.FreezeChanged(0)
 	expect("with imported IDs")
 	if s.FreezeChanged(parts) {

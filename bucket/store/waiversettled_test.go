@@ -36,7 +36,7 @@ func playReservations(t *rapid.T, s *Store, limits []bucket.Limit) (all []spendE
 			settle(rapid.IntRange(0, len(open)-1).Draw(t, "which"))
 		case k == 2:
 			l = rapid.SampledFrom(limits).Draw(t, "limit")
-			if _, _, err := s.Give(now, 0, &bucket.Request{Key: "k", Limit: l}); err != nil {
+			if _, _, err := s.Credit(now, 0, &bucket.Request{Key: "k", Limit: l}); err != nil {
 				t.Fatal(err)
 			}
 			all = append(all, spendEvent{now, l, 0, true})
@@ -85,7 +85,7 @@ func settledWhileLimitsChange(t *testing.T, others int64) {
 		for _, a := range all {
 			r := bucket.Request{Key: "k", Limit: a.limit, Cost: a.cost}
 			if a.change {
-				_, _, err = model.Give(a.at, 0, &r)
+				_, _, err = model.Credit(a.at, 0, &r)
 			} else if d, e := model.Take(a.at, 0, &r); e != nil || !d.Allowed {
 				t.Fatalf("%+v was admitted, and has no room without what was refunded: %+v, %v", a, d, e)
 			}

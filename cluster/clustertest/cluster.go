@@ -228,7 +228,7 @@ func (c *Cluster) Holder(key string) string {
 	var holder string
 	var term protocol.Term
 	for i, r := range c.nodes {
-		place, err := r.Where(key)
+		place, err := r.Locate(key)
 		switch {
 		case err != nil && i == 0:
 			c.t.Fatal(err)

@@ -48,6 +48,6 @@ func (c Core) Term(p ring.Partition) uint64 {
 // Heartbeat returns a typical heartbeat and its reply, encoded as the bodies of peer messages.
 func Heartbeat() (request, reply []byte) {
 	const boot, epoch = 1_700_000_000_000_000_000, 1<<63 + 12345
-	return (&core.Message{Kind: core.Beat, Boot: boot, Epoch: epoch}).Append(nil),
+	return (&core.Message{Kind: core.Heartbeat, Boot: boot, Epoch: epoch}).Append(nil),
 		(&core.Reply{Known: true, Boot: boot, Epoch: epoch, Founded: true}).Append(nil)
 }

@@ -10,7 +10,7 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// A wireLane receives one protocol.Lane, a stream with one reader. Requests (Asks) that arrive
+// A wireLane receives one protocol.Lane, a stream with one reader. Requests that arrive
 // while the handler blocks form the next batch.
 type wireLane struct {
 	mu      sync.Mutex
@@ -19,16 +19,16 @@ type wireLane struct {
 }
 
 type arrival struct {
-	request *protocol.Ask
+	request *protocol.Request
 	at      time.Time
 	done    chan struct{}
 }
 
 // handle blocks until h has responded.
-func (l *wireLane) handle(h protocol.Handler, from ring.Member, a *protocol.Ask) {
+func (l *wireLane) handle(h protocol.Handler, from ring.Member, req *protocol.Request) {
 	done := make(chan struct{})
 	l.mu.Lock()
-	l.waiting = append(l.waiting, arrival{a, time.Now(), done})
+	l.waiting = append(l.waiting, arrival{req, time.Now(), done})
 	if !l.isBusy {
 		l.isBusy = true
 		go l.read(h, from)
@@ -39,23 +39,23 @@ func (l *wireLane) handle(h protocol.Handler, from ring.Member, a *protocol.Ask)
 
 func (l *wireLane) read(h protocol.Handler, from ring.Member) {
 	for batch := l.nextBatch(); len(batch) > 0; batch = l.nextBatch() {
-		asks := make([]protocol.Ask, len(batch))
+		reqs := make([]protocol.Request, len(batch))
 		for i, a := range batch {
-			asks[i] = *a.request
-			asks[i].Wait = max(a.request.Wait-time.Since(a.at), 1)
+			reqs[i] = *a.request
+			reqs[i].Wait = max(a.request.Wait-time.Since(a.at), 1)
 		}
-		var deferred []protocol.DeferredAsk
-		var next func(context.Context) []protocol.DeferredAsk
+		var deferred []protocol.DeferredRequest
+		var next func(context.Context) []protocol.DeferredRequest
 		if d, ok := h.(protocol.DeferringHandler); ok {
-			deferred, next = d.AnswerOrDefer(from, asks)
+			deferred, next = d.HandleOrDefer(from, reqs)
 		} else {
-			h.Answer(from, asks)
+			h.Handle(from, reqs)
 		}
 		for i, a := range batch {
-			if !slices.ContainsFunc(deferred, func(d protocol.DeferredAsk) bool { return d.Index == i }) {
-				a.respond(&asks[i])
+			if !slices.ContainsFunc(deferred, func(d protocol.DeferredRequest) bool { return d.Index == i }) {
+				a.respond(&reqs[i])
 			}
-			asks[i] = protocol.Ask{}
+			reqs[i] = protocol.Request{}
 		}
 		if len(deferred) > 0 {
 			go respondLater(batch, next)
@@ -63,15 +63,15 @@ func (l *wireLane) read(h protocol.Handler, from ring.Member) {
 	}
 }
 
-func (a arrival) respond(response *protocol.Ask) {
+func (a arrival) respond(response *protocol.Request) {
 	*a.request = *response
 	close(a.done)
 }
 
-func respondLater(batch []arrival, next func(context.Context) []protocol.DeferredAsk) {
+func respondLater(batch []arrival, next func(context.Context) []protocol.DeferredRequest) {
 	for done := next(context.Background()); len(done) > 0; done = next(context.Background()) {
 		for _, d := range done {
-			batch[d.Index].respond(d.Ask)
+			batch[d.Index].respond(d.Request)
 		}
 	}
 }

@@ -136,8 +136,8 @@ func (w *memTransport) Peer(id ring.Member, addr string) protocol.Peer {
 	return e
 }
 
-// Greet implements protocol.Transport.
-func (w *memTransport) Greet(ctx context.Context, addr string) (protocol.Hello, error) {
+// Handshake implements protocol.Transport.
+func (w *memTransport) Handshake(ctx context.Context, addr string) (protocol.Hello, error) {
 	c, err := w.wires.net.Dial(ctx, w.host, addr)
 	if err != nil {
 		return protocol.Hello{}, err
@@ -205,11 +205,11 @@ func (e *wirePeer) OnDisconnect(f func()) {
 	e.onDisconnect = f
 }
 
-// Ask implements protocol.Peer.
-func (e *wirePeer) Ask(a *protocol.Ask) { go e.exchange(a) }
+// Send implements protocol.Peer.
+func (e *wirePeer) Send(req *protocol.Request) { go e.exchange(req) }
 
-// Back implements protocol.Peer. It would skip the reconnect backoff, but a wirePeer has none.
-func (e *wirePeer) Back() {}
+// ResetBackoff implements protocol.Peer. It would skip the reconnect backoff, but a wirePeer has none.
+func (e *wirePeer) ResetBackoff() {}
 
 // Close implements protocol.Peer.
 func (e *wirePeer) Close() {
@@ -219,40 +219,40 @@ func (e *wirePeer) Close() {
 	delete(e.wire.peers, e)
 }
 
-// exchange performs the request and calls a.Done.
-func (e *wirePeer) exchange(a *protocol.Ask) {
-	if err := checkBody(a); err != nil {
-		a.Done(err)
+// exchange performs the request and calls req.Done.
+func (e *wirePeer) exchange(req *protocol.Request) {
+	if err := checkBody(req); err != nil {
+		req.Done(err)
 		return
 	}
 	path, isOpen := e.path()
 	if !isOpen {
-		a.Done(protocol.ErrPeerLost)
+		req.Done(protocol.ErrPeerLost)
 		return
 	}
-	responses := make(chan *protocol.Ask, 1)
+	responses := make(chan *protocol.Request, 1)
 	lost := make(chan error, 1)
 	var waits chan struct{}
-	if a.Patience > 0 || a.Durable { // an evacuation is sent once, and has its whole time in Wait
+	if req.Timeout > 0 || req.Durable { // an evacuation is sent once, and has its whole time in Wait
 		waits = make(chan struct{})
 		defer close(waits)
 	}
-	go e.deliver(path, copyRequest(a, e.wire.lanes.Pick(e.to, a)), responses, lost, waits)
-	a.Done(e.await(path, a, responses, lost))
+	go e.deliver(path, copyRequest(req, e.wire.lanes.Pick(e.to, req)), responses, lost, waits)
+	req.Done(e.await(path, req, responses, lost))
 }
 
-// await stores the response in a, or returns an error. It waits a.Wait for an unresponsive host and
-// a.Most for a slow one, then calls a.Late and waits until the overall timeout, a.Patience.
-func (e *wirePeer) await(path path, a *protocol.Ask, responses <-chan *protocol.Ask, lost <-chan error) error {
-	last, end := time.Now().Add(a.Most), time.Now().Add(a.Patience)
-	late := time.NewTimer(a.Wait)
+// await stores the response in req, or returns an error. It waits req.Wait for an unresponsive host and
+// req.MaxWait for a slow one, then calls req.Late and waits until the overall timeout, req.Timeout.
+func (e *wirePeer) await(path path, req *protocol.Request, responses <-chan *protocol.Request, lost <-chan error) error {
+	last, end := time.Now().Add(req.MaxWait), time.Now().Add(req.Timeout)
+	late := time.NewTimer(req.Wait)
 	defer late.Stop()
 	for {
 		select {
 		case b := <-responses:
-			a.Answer = b.Answer
+			req.Response = b.Response
 			for i := range b.Checks {
-				a.Checks[i].Decision, a.Checks[i].Settled = b.Checks[i].Decision, b.Checks[i].Settled
+				req.Checks[i].Decision, req.Checks[i].Settled = b.Checks[i].Decision, b.Checks[i].Settled
 			}
 			return nil
 		case err := <-lost:
@@ -260,9 +260,9 @@ func (e *wirePeer) await(path path, a *protocol.Ask, responses <-chan *protocol.
 		case <-late.C:
 			switch left := time.Until(last); {
 			case left > 0 && path.responds():
-				late.Reset(min(left, a.Wait))
-			case a.Patience > max(a.Wait, a.Most) && time.Until(end) > 0:
-				a.Late()
+				late.Reset(min(left, req.Wait))
+			case req.Timeout > max(req.Wait, req.MaxWait) && time.Until(end) > 0:
+				req.Late()
 				late.Reset(time.Until(end))
 			default:
 				return protocol.ErrPeerSilent
@@ -281,17 +281,17 @@ func (e *wirePeer) await(path path, a *protocol.Ask, responses <-chan *protocol.
 }
 
 // checkBody validates the body against the operation.
-func checkBody(a *protocol.Ask) error {
-	n, needsBody := len(a.Body), a.Op.Tells()
-	if n > protocol.MaxBody || (n > 0) != needsBody || needsBody && len(a.Checks) > 0 {
+func checkBody(req *protocol.Request) error {
+	n, needsBody := len(req.Body), req.Op.HasBody()
+	if n > protocol.MaxBody || (n > 0) != needsBody || needsBody && len(req.Checks) > 0 {
 		return fmt.Errorf("%w: %d bytes of body and %d checks: want 1 to %d bytes and no checks to tell, no bytes to ask",
-			protocol.ErrAskInvalid, n, len(a.Checks), protocol.MaxBody)
+			protocol.ErrInvalidRequest, n, len(req.Checks), protocol.MaxBody)
 	}
 	return nil
 }
 
 // deliver runs the remote handler and returns its response. See Net.travel for waits.
-func (e *wirePeer) deliver(path path, l *requestCopy, responses chan<- *protocol.Ask, lost chan<- error, waits <-chan struct{}) {
+func (e *wirePeer) deliver(path path, l *requestCopy, responses chan<- *protocol.Request, lost chan<- error, waits <-chan struct{}) {
 	to, err := path.travel(waits)
 	if err != nil {
 		if !errors.Is(err, errBlocked) {
@@ -311,9 +311,9 @@ func (e *wirePeer) deliver(path path, l *requestCopy, responses chan<- *protocol
 	}
 	lane.handle(h, mine.ID, &l.request)
 	response := l.release()
-	if size := len(response.Answer.Body); size > protocol.MaxBody {
-		response.Answer = protocol.Answer{
-			Status: protocol.Invalid, Reason: fmt.Sprintf("the answer's body has %d bytes: want at most %d", size, protocol.MaxBody),
+	if size := len(response.Response.Body); size > protocol.MaxBody {
+		response.Response = protocol.Response{
+			Status: protocol.Invalid, Reason: fmt.Sprintf("the response body has %d bytes: want at most %d", size, protocol.MaxBody),
 		}
 	}
 	if path.travelBack(waits) {
@@ -371,21 +371,21 @@ func (n *Net) travel(from, to string, waits <-chan struct{}) bool {
 // A requestCopy is the receiver's deep copy of a request. It is overwritten after the response,
 // like a connection buffer, so a handler that retains it sees garbage or a data race.
 type requestCopy struct {
-	request protocol.Ask
+	request protocol.Request
 	lane    protocol.Lane
 	memory  [][]byte // backs the strings and body
 }
 
-func copyRequest(a *protocol.Ask, lane protocol.Lane) *requestCopy {
-	l := &requestCopy{request: *a, lane: lane}
+func copyRequest(req *protocol.Request, lane protocol.Lane) *requestCopy {
+	l := &requestCopy{request: *req, lane: lane}
 	b := &l.request
-	b.Wait, b.Most, b.Patience, b.Durable = max(a.Wait, a.Most), 0, 0, false
+	b.Wait, b.MaxWait, b.Timeout, b.Durable = max(req.Wait, req.MaxWait), 0, 0, false
 	if lane.MayBlock() {
-		b.Wait = max(b.Wait, a.Patience)
+		b.Wait = max(b.Wait, req.Timeout)
 	}
-	b.Holder, b.Body = ring.Member(l.text(string(a.Holder))), l.bytes(string(a.Body))
-	b.Borrower = l.text(a.Borrower)
-	b.Checks = append([]protocol.Check(nil), a.Checks...)
+	b.Holder, b.Body = ring.Member(l.text(string(req.Holder))), l.bytes(string(req.Body))
+	b.Borrower = l.text(req.Borrower)
+	b.Checks = append([]protocol.Check(nil), req.Checks...)
 	for i := range b.Checks {
 		r := &b.Checks[i].Request
 		r.Key, r.ID, r.Limit.Zone = l.text(r.Key), l.text(r.ID), l.text(r.Limit.Zone)
@@ -405,15 +405,15 @@ func (l *requestCopy) text(s string) string {
 }
 
 // release overwrites l and returns a copy of its responses.
-func (l *requestCopy) release() *protocol.Ask {
-	response := &protocol.Ask{Answer: l.request.Answer}
-	response.Answer.Body = bytes.Clone(response.Answer.Body) // the handler owns the original
+func (l *requestCopy) release() *protocol.Request {
+	response := &protocol.Request{Response: l.request.Response}
+	response.Response.Body = bytes.Clone(response.Response.Body) // the handler owns the original
 	for i := range l.request.Checks {
 		c := &l.request.Checks[i]
 		response.Checks = append(response.Checks, protocol.Check{Decision: c.Decision, Settled: c.Settled})
 		*c = protocol.Check{}
 	}
-	l.request = protocol.Ask{}
+	l.request = protocol.Request{}
 	for _, b := range l.memory {
 		copy(b, bytes.Repeat([]byte("?"), len(b)))
 	}

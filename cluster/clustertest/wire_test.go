@@ -24,14 +24,14 @@ type echo struct {
 
 func (*echo) Hello(protocol.Hello) error { return nil }
 
-func (e *echo) Answer(_ ring.Member, asks []protocol.Ask) {
+func (e *echo) Handle(_ ring.Member, reqs []protocol.Request) {
 	time.Sleep(e.delay)
-	for i := range asks {
-		e.bodies = append(e.bodies, asks[i].Body)
-		for _, c := range asks[i].Checks {
+	for i := range reqs {
+		e.bodies = append(e.bodies, reqs[i].Body)
+		for _, c := range reqs[i].Checks {
 			e.keys = append(e.keys, c.Request.Key)
 		}
-		asks[i].Answer = protocol.Answer{Holder: "b", Body: asks[i].Body}
+		reqs[i].Response = protocol.Response{Holder: "b", Body: reqs[i].Body}
 	}
 }
 
@@ -60,37 +60,37 @@ func serve(t *testing.T, ws *Wires, host string, id ring.Member, h protocol.Hand
 	return tr, addr
 }
 
-// send makes a peer request (Ask) with an opaque body (OpTell), and waits for the result.
-func send(p protocol.Peer, body []byte) *protocol.Ask {
-	a := protocol.NewAsk()
-	a.Op, a.Body, a.Wait = protocol.OpTell, body, time.Second
-	p.Ask(a)
-	<-a.Finished()
-	return a
+// send makes a peer request with an opaque body (OpCoreMessage), and waits for the result.
+func send(p protocol.Peer, body []byte) *protocol.Request {
+	req := protocol.NewRequest()
+	req.Op, req.Body, req.Wait = protocol.OpCoreMessage, body, time.Second
+	p.Send(req)
+	<-req.Finished()
+	return req
 }
 
 func TestRetainedRequestIsOverwritten(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		_, _, _, p, e := startEcho(t)
 		body := []byte("told")
-		a := send(p, body)
-		if a.Err != nil || string(a.Answer.Body) != "told" {
-			t.Fatalf("send: %q, %v; want the request body", a.Answer.Body, a.Err)
+		req := send(p, body)
+		if req.Err != nil || string(req.Response.Body) != "told" {
+			t.Fatalf("send: %q, %v; want the request body", req.Response.Body, req.Err)
 		}
-		copy(a.Answer.Body, "yyyy")
+		copy(req.Response.Body, "yyyy")
 		if string(body) != "told" {
 			t.Errorf("the sender has %q after its response was written to, want %q", body, "told")
 		}
 		if got := string(e.bodies[0]); got != "????" {
 			t.Errorf("a handler has %q after its response, want it overwritten", got)
 		}
-		a = protocol.NewAsk()
-		a.Checks, a.Wait = []protocol.Check{{Request: bucket.Request{Key: "key"}}}, time.Second
-		p.Ask(a)
-		<-a.Finished()
-		if a.Err != nil || a.Checks[0].Request.Key != "key" || e.keys[0] != "???" {
+		req = protocol.NewRequest()
+		req.Checks, req.Wait = []protocol.Check{{Request: bucket.Request{Key: "key"}}}, time.Second
+		p.Send(req)
+		<-req.Finished()
+		if req.Err != nil || req.Checks[0].Request.Key != "key" || e.keys[0] != "???" {
 			t.Errorf("request for %q: %v, and a handler has the key %q after its response, want it overwritten",
-				a.Checks[0].Request.Key, a.Err, e.keys[0])
+				req.Checks[0].Request.Key, req.Err, e.keys[0])
 		}
 	})
 }
@@ -99,16 +99,16 @@ func TestInvalidRequestIsRejected(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		_, _, _, p, _ := startEcho(t)
 		for _, body := range [][]byte{nil, make([]byte, protocol.MaxBody+1)} {
-			if a := send(p, body); !errors.Is(a.Err, protocol.ErrAskInvalid) {
-				t.Errorf("request of %d bytes: %v, want ErrAskInvalid", len(body), a.Err)
+			if req := send(p, body); !errors.Is(req.Err, protocol.ErrInvalidRequest) {
+				t.Errorf("request of %d bytes: %v, want ErrAskInvalid", len(body), req.Err)
 			}
 		}
-		a := protocol.NewAsk()
-		a.Checks, a.Body, a.Wait = make([]protocol.Check, 1), bytes.Repeat([]byte("b"), 9), time.Second
-		p.Ask(a)
-		<-a.Finished()
-		if !errors.Is(a.Err, protocol.ErrAskInvalid) {
-			t.Errorf("a check with a body: %v, want ErrAskInvalid", a.Err)
+		request := protocol.NewRequest()
+		request.Checks, request.Body, request.Wait = make([]protocol.Check, 1), bytes.Repeat([]byte("b"), 9), time.Second
+		p.Send(request)
+		<-request.Finished()
+		if !errors.Is(request.Err, protocol.ErrInvalidRequest) {
+			t.Errorf("a check with a body: %v, want ErrAskInvalid", request.Err)
 		}
 	})
 }
@@ -140,23 +140,23 @@ func TestRefusedOrSilent(t *testing.T) {
 	}
 }
 
-// As over TCP, a frozen host reads an evacuation once it resumes, although its sender set no Patience.
+// As over TCP, a frozen host reads an evacuation once it resumes, although its sender set no Timeout.
 func TestDurableRequestOutlastsFreeze(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n, _, b, p, _ := startEcho(t)
 		n.Freeze(b)
 		time.AfterFunc(2*time.Second, func() { n.Thaw(b) })
-		a := protocol.NewAsk()
-		a.Op, a.Body, a.Wait, a.Durable = protocol.OpTell, []byte("copies"), 3*time.Second, true
-		p.Ask(a)
-		<-a.Finished()
-		if a.Err != nil || len(a.Answer.Body) == 0 {
-			t.Errorf("the response is %q and the error %v, want an echo", a.Answer.Body, a.Err)
+		req := protocol.NewRequest()
+		req.Op, req.Body, req.Wait, req.Durable = protocol.OpCoreMessage, []byte("copies"), 3*time.Second, true
+		p.Send(req)
+		<-req.Finished()
+		if req.Err != nil || len(req.Response.Body) == 0 {
+			t.Errorf("the response is %q and the error %v, want an echo", req.Response.Body, req.Err)
 		}
 	})
 }
 
-// A request waits up to Most for a slow but reachable host, and otherwise Wait.
+// A request waits up to MaxWait for a slow but reachable host, and otherwise Wait.
 func TestSlowHostExtendsTimeout(t *testing.T) {
 	for _, c := range []struct {
 		takes, most, want time.Duration
@@ -178,17 +178,17 @@ func TestSlowHostExtendsTimeout(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			n, ha, hb, p, e := startEcho(t)
 			e.delay = c.takes
-			a := protocol.NewAsk()
-			a.Op, a.Body, a.Wait, a.Most = protocol.OpTell, []byte("told"), time.Second, c.most
+			req := protocol.NewRequest()
+			req.Op, req.Body, req.Wait, req.MaxWait = protocol.OpCoreMessage, []byte("told"), time.Second, c.most
 			began := time.Now()
-			p.Ask(a)
+			p.Send(req)
 			synctest.Wait()
 			if c.do != nil {
 				c.do(n, ha, hb)
 			}
-			<-a.Finished()
-			if !errors.Is(a.Err, c.err) || time.Since(began) != c.want {
-				t.Errorf("Most %v, %v to respond: %v after %v, want %v after %v", c.most, c.takes, a.Err, time.Since(began), c.err, c.want)
+			<-req.Finished()
+			if !errors.Is(req.Err, c.err) || time.Since(began) != c.want {
+				t.Errorf("Most %v, %v to respond: %v after %v, want %v after %v", c.most, c.takes, req.Err, time.Since(began), c.err, c.want)
 			}
 			time.Sleep(c.takes) // the handler ends
 		})

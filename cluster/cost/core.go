@@ -7,32 +7,32 @@ import (
 	"github.com/noriahq/noria/cluster/internal/timing"
 )
 
-// Default intervals of core.Config: ticks, holder heartbeats (Beat) and gateway heartbeats (Call).
+// Default intervals of core.Config: ticks, holder heartbeats (Heartbeat) and gateway heartbeats (GatewayHeartbeat).
 const (
-	Tick = timing.Tick
-	Beat = timing.Heartbeat
-	Call = timing.GatewayHeartbeat
+	Tick             = timing.Tick
+	Heartbeat        = timing.Heartbeat
+	GatewayHeartbeat = timing.GatewayHeartbeat
 
-	// RestingBeat replaces Beat when idle.
-	RestingBeat = timing.Fence / timing.HeartbeatsPerFence
+	// IdleHeartbeat replaces Heartbeat when idle.
+	IdleHeartbeat = timing.Fence / timing.HeartbeatsPerFence
 )
 
-// Beats returns a holder's maximum heartbeats per second, each with a response. Other messages replace some.
-func (f Fleet) Beats() float64 { return perSecond(Beat) * float64(f.Holders-1) }
+// Heartbeats returns a holder's maximum heartbeats per second, each with a response. Other messages replace some.
+func (f Fleet) Heartbeats() float64 { return perSecond(Heartbeat) * float64(f.Holders-1) }
 
-// Heard returns the heartbeats per second that a holder receives, including from gateways.
-func (f Fleet) Heard() float64 { return f.Beats() + f.gatewayHeartbeatsPerHolder() }
+// HeartbeatsReceived returns the heartbeats per second that a holder receives, including from gateways.
+func (f Fleet) HeartbeatsReceived() float64 { return f.Heartbeats() + f.gatewayHeartbeatsPerHolder() }
 
-// RestingBeats returns the heartbeats per second that an idle holder sends and receives.
-func (f Fleet) RestingBeats() float64 {
-	return 2*perSecond(RestingBeat)*float64(f.Holders-1) + f.gatewayHeartbeatsPerHolder()
+// IdleHeartbeats returns the heartbeats per second that an idle holder sends and receives.
+func (f Fleet) IdleHeartbeats() float64 {
+	return 2*perSecond(IdleHeartbeat)*float64(f.Holders-1) + f.gatewayHeartbeatsPerHolder()
 }
 
-// Calls returns a gateway's heartbeats per second.
-func (f Fleet) Calls() float64 { return perSecond(Call) * float64(f.Holders) }
+// GatewayHeartbeats returns a gateway's heartbeats per second.
+func (f Fleet) GatewayHeartbeats() float64 { return perSecond(GatewayHeartbeat) * float64(f.Holders) }
 
 func (f Fleet) gatewayHeartbeatsPerHolder() float64 {
-	return f.Calls() * float64(f.Gateways) / float64(f.Holders)
+	return f.GatewayHeartbeats() * float64(f.Gateways) / float64(f.Holders)
 }
 
 // Changed returns a holder's changed keys per tick, under uniform load.
@@ -87,7 +87,7 @@ const (
 func (f Fleet) ReplicaBytes() float64 {
 	changed := f.Changed() * perSecond(Tick)
 	parcels := expectedDistinct(f.PartitionsOf(), f.Changed()) * perSecond(Tick)
-	return changed*(ChangeBytes+float64(f.KeyLen)) + parcels*ParcelBytes + f.Replicas()*(TellBytes+LimitBytes+AnsweredBytes)
+	return changed*(ChangeBytes+float64(f.KeyLen)) + parcels*ParcelBytes + f.Replicas()*(CoreMessageBytes+LimitBytes+EmptyResponseBytes)
 }
 
 // A Change is the cluster-wide cost of one holder joining or leaving. A node requests its new
@@ -151,6 +151,6 @@ func (f Fleet) change(claims, n, sparse float64) Change {
 	if n >= 64 {
 		held++
 	}
-	c.Wire = claims*(TellBytes+AnsweredBytes) + (n-1)*p/n*(moved+held)
+	c.Wire = claims*(CoreMessageBytes+EmptyResponseBytes) + (n-1)*p/n*(moved+held)
 	return c
 }

@@ -23,7 +23,7 @@ type Fleet struct {
 	Active     float64 // keys checked, uniformly
 	KeyLen     int     // bytes
 	NameLen    int     // bytes per node name
-	Pace       int     // core.Config.Pace; 0 for its default
+	Pace       int     // core.Config.MoveRate; 0 for its default
 }
 
 // Auto returns a cluster of nodes with the role auto and enough capacity.
@@ -38,21 +38,21 @@ const Ring = 16_384
 // Nodes returns the number of nodes.
 func (f Fleet) Nodes() int { return f.Holders + f.Gateways }
 
-// Ways returns the number of links. Every node connects to every other holder.
-func (f Fleet) Ways() int { return f.Holders * (f.Nodes() - 1) }
+// Links returns the number of links. Every node connects to every other holder.
+func (f Fleet) Links() int { return f.Holders * (f.Nodes() - 1) }
 
-// Each is the number of streams, and TCP connections, per link: for checks and for heartbeats.
+// StreamsPerLink is the number of streams, and TCP connections, per link: for checks and for heartbeats.
 // Holders add one for replicas and handoffs. The sync check stream is not modeled.
-const Each = 2
+const StreamsPerLink = 2
 
 // Streams returns the cluster's stream count.
-func (f Fleet) Streams() int { return Each*f.Ways() + f.Holders*(f.Holders-1) }
+func (f Fleet) Streams() int { return StreamsPerLink*f.Links() + f.Holders*(f.Holders-1) }
 
 // HolderStreams returns a holder's inbound and outbound streams.
-func (f Fleet) HolderStreams() int { return Each*(f.Holders-1+f.Nodes()-1) + 2*(f.Holders-1) }
+func (f Fleet) HolderStreams() int { return StreamsPerLink*(f.Holders-1+f.Nodes()-1) + 2*(f.Holders-1) }
 
 // GatewayStreams returns a gateway's streams, all outbound.
-func (f Fleet) GatewayStreams() int { return Each * f.Holders }
+func (f Fleet) GatewayStreams() int { return StreamsPerLink * f.Holders }
 
 // Local returns the fraction of checks that arrive at their holder, ignoring leases and cached denials.
 func (f Fleet) Local() float64 { return 1 / float64(f.Nodes()) }

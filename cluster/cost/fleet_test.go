@@ -6,7 +6,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-// A Fleet describes a cluster, and its methods predict traffic: Ways counts links, Beats
+// A Fleet describes a cluster, and its methods predict traffic: Links counts links, Heartbeats
 // heartbeats, and Filled the full replicas resent. A gateway is a node with no partitions and no
 // vote.
 
@@ -36,8 +36,8 @@ func TestWrongFormulasAreFound(t *testing.T) {
 	for what, v := range map[string][2]float64{
 		"every change is a message of its own":      {f.Replicas(), f.Checks / float64(f.Holders)},
 		"every check is a change":                   {f.Changed(), f.Checks / float64(f.Holders) * Tick.Seconds()},
-		"the mesh is full although there are roles": {float64(f.Ways()), float64(f.Nodes() * (f.Nodes() - 1))},
-		"holders send heartbeats to gateways":       {f.Beats(), perSecond(Beat) * float64(f.Nodes()-1)},
+		"the mesh is full although there are roles": {float64(f.Links()), float64(f.Nodes() * (f.Nodes() - 1))},
+		"holders send heartbeats to gateways":       {f.Heartbeats(), perSecond(Heartbeat) * float64(f.Nodes()-1)},
 		"a join moves half of what is there":        {f.Join().Moved, float64(f.Partitions) / 2},
 		"only moved partitions are replicated":      {f.Join().Filled, f.Join().Moved},
 	} {

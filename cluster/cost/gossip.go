@@ -49,7 +49,7 @@ func (f Fleet) ExchangeBytes() float64 {
 	return 2 * f.Exchanges() * float64(f.Nodes()) * (nodeBytes + 2*float64(f.NameLen))
 }
 
-// NewsBytes returns the most bytes that a node sends to broadcast one join or leave.
-func (f Fleet) NewsBytes() float64 {
+// BroadcastBytes returns the most bytes that a node sends to broadcast one join or leave.
+func (f Fleet) BroadcastBytes() float64 {
 	return RetransmitMult * math.Ceil(math.Log10(float64(f.Nodes()+1))) * (aliveBytes + 2*float64(f.NameLen))
 }

@@ -4,11 +4,11 @@ package cost
 const (
 	FrameBytes = 14 // five for gRPC and nine for HTTP/2
 
-	AskBytes      = 38 // a typical forwarded check, without its key
-	DecisionBytes = 26 // its response
-	TellBytes     = 52 // an empty framed core message
-	AnsweredBytes = 47 // an empty response
-	statusBytes   = 34 // the voter status in a heartbeat or its response
+	RequestBytes       = 38 // a typical forwarded check, without its key
+	DecisionBytes      = 26 // its response
+	CoreMessageBytes   = 52 // an empty framed core message
+	EmptyResponseBytes = 47 // an empty response
+	statusBytes        = 34 // the voter status in a heartbeat or its response
 
 	ParcelBytes  = 20 // overhead of one partition in a message
 	StateBytes   = 11 // a bucket without its key
@@ -18,14 +18,14 @@ const (
 	PlaceBytes   = 5  // a partition in a claim response
 )
 
-// BeatBytes returns a holder's heartbeat bytes per second, in both directions.
-func (f Fleet) BeatBytes() float64 {
-	return (f.Beats() + f.Heard()) * (TellBytes + AnsweredBytes + 2*statusBytes)
+// HeartbeatBytes returns a holder's heartbeat bytes per second, in both directions.
+func (f Fleet) HeartbeatBytes() float64 {
+	return (f.Heartbeats() + f.HeartbeatsReceived()) * (CoreMessageBytes + EmptyResponseBytes + 2*statusBytes)
 }
 
 // CheckBytes returns a forwarded check's round-trip bytes, at batch checks per message.
 func (f Fleet) CheckBytes(batch float64) float64 {
-	return AskBytes + float64(f.KeyLen) + DecisionBytes + 2*FrameBytes/batch
+	return RequestBytes + float64(f.KeyLen) + DecisionBytes + 2*FrameBytes/batch
 }
 
 // WrapBytes is the transport's overhead per core message round trip.

@@ -80,10 +80,10 @@ func idleTable() table {
 	}}
 	for _, s := range sizes() {
 		f := exampleCluster(s[0], s[1], 1e6)
-		t.addRow(sizeLabel(s), formatNumber(f.RestingBeats()),
-			formatBytes(f.RestingBeats()*(TellBytes+AnsweredBytes+2*statusBytes)),
-			gatewayOnly(f, formatNumber(f.Calls())), formatNumber(f.Packets()), formatBytes(f.PacketBytes()),
-			formatBytes(f.ExchangeBytes()), formatBytes(f.NewsBytes()))
+		t.addRow(sizeLabel(s), formatNumber(f.IdleHeartbeats()),
+			formatBytes(f.IdleHeartbeats()*(CoreMessageBytes+EmptyResponseBytes+2*statusBytes)),
+			gatewayOnly(f, formatNumber(f.GatewayHeartbeats())), formatNumber(f.Packets()), formatBytes(f.PacketBytes()),
+			formatBytes(f.ExchangeBytes()), formatBytes(f.BroadcastBytes()))
 	}
 	return t
 }

@@ -16,7 +16,7 @@ func TestCoreMessageBytes(t *testing.T) {
 	const key, boot, epoch = "user:00000042", 1_700_000_000_000_000_000, 1<<63 + 12345
 	limit := bucket.Limit{Tokens: 100, Per: time.Second, Burst: 200}
 	size := func(m interface{ Append([]byte) []byte }) int { return len(m.Append(nil)) }
-	heartbeat := size(&core.Message{Kind: core.Beat, Boot: boot, Epoch: epoch})
+	heartbeat := size(&core.Message{Kind: core.Heartbeat, Boot: boot, Epoch: epoch})
 	const many = 100
 	state := func(i int) store.State {
 		return store.State{Key: key, Debt: int64(i%100+1) * 1e9, Left: 0, Limit: limit}
@@ -36,16 +36,16 @@ func TestCoreMessageBytes(t *testing.T) {
 	assertNear(t, "a changed bucket", float64(one(0, many)-one(0, 1))/(many-1)-float64(len(key)), cost.ChangeBytes)
 	assertNear(t, "a limit", one(1, 0)-one(0, 0)-(one(2, 0)-one(1, 0)), cost.LimitBytes)
 
-	wanted, places := []ring.Partition(nil), []core.Place(nil)
+	wanted, places := []ring.Partition(nil), []core.PartitionInfo(nil)
 	for i := range many {
 		wanted = append(wanted, ring.Partition(i*60))
-		places = append(places, core.Place{
-			Partition: ring.Partition(i * 60), Status: core.Nothing, Term: 3, Holder: []ring.Member{"node-001", "node-002"}[i%2],
+		places = append(places, core.PartitionInfo{
+			Partition: ring.Partition(i * 60), Status: core.NotHeld, Term: 3, Holder: []ring.Member{"node-001", "node-002"}[i%2],
 		})
 	}
 	claim := size(&core.Message{Kind: core.Claim, Boot: boot, Epoch: epoch, Round: 100_000, Wanted: wanted})
 	assertNear(t, "a claimed partition", float64(claim-heartbeat)/many, cost.ClaimedBytes)
-	placed := size(&core.Reply{Known: true, Boot: boot, Epoch: epoch, Founded: true, Places: places})
+	placed := size(&core.Reply{Known: true, Boot: boot, Epoch: epoch, Founded: true, Partitions: places})
 	assertNear(t, "a partition's location", float64(placed-size(&core.Reply{Known: true, Boot: boot, Epoch: epoch, Founded: true}))/many, cost.PlaceBytes)
 }
 

@@ -13,8 +13,8 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// A Twin is another node that advertises this node's gossip or peer address, so messages may reach either.
-type Twin struct {
+// An AddrConflict is another node that advertises this node's gossip or peer address, so messages may reach either.
+type AddrConflict struct {
 	ID      ring.Member
 	Boot    uint64
 	Address string
@@ -26,12 +26,12 @@ const (
 	confirmAfter     = 10 * time.Second // enough to detect the death of the address's previous user
 )
 
-// addrConflicts tracks reported Twins. One may just be a dead previous user of the address, so it
+// addrConflicts tracks reported AddrConflicts. One may just be a dead previous user of the address, so it
 // is confirmed only if it responded, is younger than this node, or was reported for confirmAfter.
 type addrConflicts struct {
 	mu   sync.Mutex
-	seen map[Twin]*sighting // guarded by mu
-	warn func(Twin)
+	seen map[AddrConflict]*sighting // guarded by mu
+	warn func(AddrConflict)
 }
 
 type sighting struct {
@@ -39,12 +39,12 @@ type sighting struct {
 	confirmed   bool
 }
 
-func newAddrConflicts(warn func(Twin)) *addrConflicts {
-	return &addrConflicts{seen: map[Twin]*sighting{}, warn: warn}
+func newAddrConflicts(warn func(AddrConflict)) *addrConflicts {
+	return &addrConflicts{seen: map[AddrConflict]*sighting{}, warn: warn}
 }
 
 // record notes a report of t and returns whether t is confirmed. alive confirms it immediately.
-func (s *addrConflicts) record(t Twin, alive bool, now time.Time) (confirmed bool) {
+func (s *addrConflicts) record(t AddrConflict, alive bool, now time.Time) (confirmed bool) {
 	confirmed, isNew := s.update(t, alive, now)
 	if isNew {
 		s.warn(t)
@@ -52,7 +52,7 @@ func (s *addrConflicts) record(t Twin, alive bool, now time.Time) (confirmed boo
 	return confirmed
 }
 
-func (s *addrConflicts) update(t Twin, alive bool, now time.Time) (confirmed, isNew bool) {
+func (s *addrConflicts) update(t AddrConflict, alive bool, now time.Time) (confirmed, isNew bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.expire(now)
@@ -72,25 +72,25 @@ func (s *addrConflicts) update(t Twin, alive bool, now time.Time) (confirmed, is
 
 // expire requires s.mu.
 func (s *addrConflicts) expire(now time.Time) {
-	maps.DeleteFunc(s.seen, func(_ Twin, known *sighting) bool { return now.Sub(known.last) > addrConflictTTL })
+	maps.DeleteFunc(s.seen, func(_ AddrConflict, known *sighting) bool { return now.Sub(known.last) > addrConflictTTL })
 }
 
-func (s *addrConflicts) confirmed(now time.Time) []Twin {
+func (s *addrConflicts) confirmed(now time.Time) []AddrConflict {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.expire(now)
-	var all []Twin
+	var all []AddrConflict
 	for t, known := range s.seen {
 		if known.confirmed {
 			all = append(all, t)
 		}
 	}
-	slices.SortFunc(all, func(a, b Twin) int { return cmp.Or(cmp.Compare(a.ID, b.ID), cmp.Compare(a.Address, b.Address)) })
+	slices.SortFunc(all, func(a, b AddrConflict) int { return cmp.Or(cmp.Compare(a.ID, b.ID), cmp.Compare(a.Address, b.Address)) })
 	return all
 }
 
-// Twins returns the address conflicts reported in the last 30 s, sorted by ID.
-func (g *Gossip) Twins() []Twin {
+// AddrConflicts returns the address conflicts reported in the last 30 s, sorted by ID.
+func (g *Gossip) AddrConflicts() []AddrConflict {
 	g.mu.Lock()
 	w := g.transport
 	g.mu.Unlock()
@@ -112,12 +112,12 @@ func (g *Gossip) checkAddrConflict(w *joinTransport, m Member, now time.Time) er
 	}
 	own, younger := w.addr(), m.Boot > g.config.Boot
 	if m.Peer == g.config.PeerAddr {
-		g.addrConflicts.record(Twin{m.ID, m.Boot, m.Peer}, younger, now)
+		g.addrConflicts.record(AddrConflict{m.ID, m.Boot, m.Peer}, younger, now)
 	}
 	if m.Gossip != own {
 		return nil
 	}
-	if !g.addrConflicts.record(Twin{m.ID, m.Boot, own}, younger, now) {
+	if !g.addrConflicts.record(AddrConflict{m.ID, m.Boot, own}, younger, now) {
 		return nil
 	}
 	return addrConflictError(m.ID, own)
@@ -127,7 +127,7 @@ func addrConflictError(id ring.Member, addr string) error {
 	return fmt.Errorf("node %s advertises this node's address, %s: each node must advertise its own", id, addr)
 }
 
-func (g *Gossip) warnAddrConflict(t Twin) {
+func (g *Gossip) warnAddrConflict(t AddrConflict) {
 	g.logs.enqueue(slog.LevelWarn, "another node advertises this node's address, so neither is reachable; each must advertise its own",
 		slog.String("peer", string(t.ID)), slog.String("address", t.Address))
 }
@@ -148,7 +148,7 @@ func (g *Gossip) checkJoinPeers(ctx context.Context, w *joinTransport, members [
 		if err != nil || id == g.config.ID {
 			continue
 		}
-		g.addrConflicts.record(Twin{id, boot, own}, true, time.Now())
+		g.addrConflicts.record(AddrConflict{id, boot, own}, true, time.Now())
 		return addrConflictError(id, own)
 	}
 	return nil

@@ -74,7 +74,7 @@ func TestRestartedMemberIsRediscovered(t *testing.T) {
 	}
 }
 
-// Twins are nodes that advertise the same address.
+// AddrConflicts are nodes that advertise the same address.
 func TestAddressConflictIsReportedAndRejected(t *testing.T) {
 	const address = "10.0.2.15:7946"
 	for _, encrypted := range []bool{false, true} {
@@ -96,7 +96,7 @@ func TestAddressConflictIsReportedAndRejected(t *testing.T) {
 				}
 			}
 			for n, other := range map[*node]string{a: "b", b: "a"} {
-				twins := n.Twins()
+				twins := n.AddrConflicts()
 				if len(twins) != 1 || string(twins[0].ID) != other || twins[0].Address != address {
 					t.Errorf("Twins = %v, want %s at %s", twins, other, address)
 				}
@@ -106,7 +106,7 @@ func TestAddressConflictIsReportedAndRejected(t *testing.T) {
 			}
 			f.kill(b)
 			time.Sleep(time.Minute)
-			if twins := a.Twins(); len(twins) != 0 {
+			if twins := a.AddrConflicts(); len(twins) != 0 {
 				t.Errorf("a minute after its death %v still conflicts", twins)
 			}
 		})
@@ -121,7 +121,7 @@ func TestDeadNodeAddressIsNoConflict(t *testing.T) {
 		successor := f.start("heir", nodes[2].host)
 		f.join(successor, nodes[0])
 		for range 60 {
-			if twins := successor.Twins(); len(twins) != 0 {
+			if twins := successor.AddrConflicts(); len(twins) != 0 {
 				t.Fatalf("Twins = %v, want none", twins)
 			}
 			time.Sleep(time.Second)

@@ -6,9 +6,9 @@ import (
 	"time"
 )
 
-// AllMet lists the members that a node has seen, and Updates delivers the sets of live ones.
+// AllMembers lists the members that a node has seen, and Updates delivers the sets of live ones.
 
-// AllMet includes dead members, and replaces any stale set in Updates.
+// AllMembers includes dead members, and replaces any stale set in Updates.
 func TestAllMet(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newTestCluster(t)
@@ -22,7 +22,7 @@ func TestAllMet(t *testing.T) {
 				f.net.Kill(b.host)
 				time.Sleep(time.Minute)
 			}
-			if got := a.AllMet(); len(got) != 2 || got[0].ID != "a" || got[1].ID != "b" {
+			if got := a.AllMembers(); len(got) != 2 || got[0].ID != "a" || got[1].ID != "b" {
 				t.Errorf("AllMet = %v, want a and b", got)
 			}
 			if got := <-a.Updates(); len(got) != living {

@@ -24,17 +24,17 @@ const (
 
 // repeatsOf gives a succession only the last repeat. It is not urgent, and the repeats of a whole
 // rollout wave would take the CPU time that its handoffs need.
-func repeatsOf(s Standing) int {
+func repeatsOf(s ElectionState) int {
 	if s.Retiring || s.Seat != "" {
 		return 1
 	}
 	return electionRepeats
 }
 
-// announceChanges broadcasts local metadata changes, including the election state (Standing), until
+// announceChanges broadcasts local metadata changes, including the election state (ElectionState), until
 // ctx ends.
 func (g *Gossip) announceChanges(ctx context.Context, list memberList) {
-	announced, repeats := g.Standing(), 0
+	announced, repeats := g.ElectionState(), 0
 	for {
 		var again <-chan time.Time
 		if repeats > 0 && !g.draining.Load() {
@@ -47,7 +47,7 @@ func (g *Gossip) announceChanges(ctx context.Context, list memberList) {
 			repeats--
 			_ = list.UpdateNode(time.Nanosecond) // queues the update without waiting
 		case <-g.metaChanged:
-			s, draining := g.Standing(), g.draining.Load()
+			s, draining := g.ElectionState(), g.draining.Load()
 			if s != announced && !draining { // a broadcast could delay the election's next step by seconds
 				announced, repeats = s, repeatsOf(s)
 				_ = list.UpdateNode(time.Nanosecond)

@@ -67,7 +67,7 @@ type Config struct {
 	// Gateway marks a node that never holds partitions.
 	Gateway bool
 
-	// Candidate marks a node that is a gateway until Gossip.SetStanding promotes it to holder. It
+	// Candidate marks a node that is a gateway until Gossip.SetElectionState promotes it to holder. It
 	// excludes Gateway.
 	Candidate bool
 
@@ -255,7 +255,7 @@ func (c Config) checkAddresses() error {
 func (c Config) meta(draining bool, policy uint64) meta {
 	return meta{
 		draining: draining, policy: policy, gateway: c.Gateway || c.Candidate, protocol: c.Protocol, newest: c.Newest,
-		label: c.Label, ring: c.RingParams, peer: c.PeerAddr, clients: c.clientAddr(), standing: Standing{Candidate: c.Candidate},
+		label: c.Label, ring: c.RingParams, peer: c.PeerAddr, clients: c.clientAddr(), standing: ElectionState{Candidate: c.Candidate},
 		domain: c.Domain, zone: c.Zone,
 	}
 }

@@ -29,7 +29,7 @@ func TestRingFingerprintOnlyExtendsMetadata(t *testing.T) {
 	encode := func(label string, fingerprint uint32) string {
 		c := Config{Label: label, PeerAddr: "h:1", RingFingerprint: fingerprint}
 		g := &Gossip{config: c}
-		g.standing.Store(&Standing{})
+		g.standing.Store(&ElectionState{})
 		return string(delegate{Gossip: g}.NodeMeta(memberlist.MetaMaxSize))
 	}
 	if got, want := encode("l", 0x0a0b0c0d), encode("l", 0)+"\x01\x04\x0a\x0b\x0c\x0d"; got != want {

@@ -80,7 +80,7 @@ func (g *Gossip) serveHandshake(w *joinTransport, r io.Reader, conn net.Conn) {
 	own := g.localHandshake(w)
 	own.Knows = g.roster.knowsRun(request.Name)
 	if id, boot, err := parseName(request.Name); err == nil && request.Gossip == own.Gossip && id != g.config.ID {
-		g.addrConflicts.record(Twin{ID: id, Boot: boot, Address: request.Gossip}, true, time.Now())
+		g.addrConflicts.record(AddrConflict{ID: id, Boot: boot, Address: request.Gossip}, true, time.Now())
 	}
 	if b, err := g.config.sealHandshake(own, responseAAD); err == nil {
 		_, _ = conn.Write(b) // on failure, the requester sees EOF

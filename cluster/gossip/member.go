@@ -43,7 +43,7 @@ type Member struct {
 	// Finishing marks a draining node that still has requests in progress.
 	Finishing bool
 
-	Standing
+	ElectionState
 
 	// AllHeld reports that every partition has had a holder.
 	AllHeld bool

@@ -228,9 +228,9 @@ func (r *roster) neverSawPeer() bool {
 // channel is never closed.
 func (g *Gossip) Updates() <-chan []Member { return g.updates }
 
-// AllMet returns the live and missing members, sorted by ID, without debouncing. It replaces any
+// AllMembers returns the live and missing members, sorted by ID, without debouncing. It replaces any
 // pending set in Updates with a fresh one.
-func (g *Gossip) AllMet() []Member {
+func (g *Gossip) AllMembers() []Member {
 	g.publishing.Lock()
 	defer g.publishing.Unlock()
 	g.dropUpdate()

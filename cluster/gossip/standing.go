@@ -10,8 +10,8 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// A Standing is a node's state in holder elections. It is zero for fixed roles.
-type Standing struct {
+// An ElectionState is a node's state in holder elections. It is zero for fixed roles.
+type ElectionState struct {
 	// Candidate marks a gateway that is promoted to holder when needed.
 	Candidate bool
 
@@ -24,7 +24,7 @@ type Standing struct {
 	// Seat is the holder's name on the ring, or "" if that is its ID.
 	Seat ring.Member
 
-	// Successor is the Member.RunID of the candidate nominated to take over Seat, or 0.
+	// Successor is the Member.IncarnationID of the candidate nominated to take over Seat, or 0.
 	Successor uint64
 
 	// Needs is this holder's estimate of the required holder count, or 0 if the usual count fits all keys.
@@ -34,15 +34,15 @@ type Standing struct {
 // MaxDomain is the largest length of a failure domain or a zone, in bytes.
 const MaxDomain = 64
 
-// RunID returns a nonzero ID for this run of the member.
-func (m Member) RunID() uint64 { return xxhash.Sum64String(nameOf(m.ID, m.Boot)) | 1 }
+// IncarnationID returns a nonzero ID for this run of the member.
+func (m Member) IncarnationID() uint64 { return xxhash.Sum64String(nameOf(m.ID, m.Boot)) | 1 }
 
-// Standing returns this node's election state.
-func (g *Gossip) Standing() Standing { return *g.standing.Load() }
+// ElectionState returns this node's election state.
+func (g *Gossip) ElectionState() ElectionState { return *g.standing.Load() }
 
-// SetStanding announces this node's election state without blocking. Clearing Candidate makes it a
+// SetElectionState announces this node's election state without blocking. Clearing Candidate makes it a
 // holder permanently.
-func (g *Gossip) SetStanding(s Standing) {
+func (g *Gossip) SetElectionState(s ElectionState) {
 	if *g.standing.Swap(&s) != s {
 		g.queueUpdate()
 	}
@@ -58,9 +58,9 @@ const (
 	standingHistory   = 1 << 6 // always set: in a roll from d8c31b6a, that release rejects a node without it
 )
 
-// appendStanding appends flags (1 byte), Needs (varint), Successor (8 bytes, if flagged), and the
+// appendElectionState appends flags (1 byte), Needs (varint), Successor (8 bytes, if flagged), and the
 // length-prefixed seat, domain and, if flagged, zone.
-func appendStanding(b []byte, m *meta) []byte {
+func appendElectionState(b []byte, m *meta) []byte {
 	s, flags := m.standing, byte(standingHistory)
 	if s.Candidate {
 		flags |= standingCandidate
@@ -91,11 +91,11 @@ func appendStanding(b []byte, m *meta) []byte {
 	return b
 }
 
-// readStanding reverses appendStanding.
+// readStanding reverses appendElectionState.
 func readStanding(r *varint.Reader[string], m *meta) {
 	flags := r.Fixed(1)
 	m.finishing = flags&standingFinishing != 0
-	m.standing = Standing{
+	m.standing = ElectionState{
 		Candidate: flags&standingCandidate != 0, Stranded: flags&standingStranded != 0,
 		Retiring: flags&standingRetiring != 0, Needs: uint16(r.UpTo(math.MaxUint16)),
 	}

@@ -10,9 +10,9 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// A Standing (election state) round-trips, and truncated metadata is rejected.
+// An ElectionState (election state) round-trips, and truncated metadata is rejected.
 func TestStandingRoundTrip(t *testing.T) {
-	for _, s := range []Standing{
+	for _, s := range []ElectionState{
 		{Candidate: true}, {Candidate: true, Stranded: true}, {Retiring: true, Seat: "pod-1", Successor: 1<<63 | 1, Needs: 300},
 	} {
 		sent := meta{label: "l", ring: "r", peer: "p:1", clients: "c:1", standing: s, domain: "host-1"}
@@ -38,7 +38,7 @@ func TestCandidateHasRoomForSeat(t *testing.T) {
 			return
 		}
 		m := c.meta(true, 1)
-		m.standing = Standing{Retiring: true, Seat: ring.Member(strings.Repeat("s", ring.MaxMember)), Successor: 1, Needs: 1<<16 - 1}
+		m.standing = ElectionState{Retiring: true, Seat: ring.Member(strings.Repeat("s", ring.MaxMember)), Successor: 1, Needs: 1<<16 - 1}
 		if got := len(m.encode()); got > memberlist.MetaMaxSize {
 			t.Fatalf("with a label of %d bytes the metadata grows to %d", size, got)
 		}

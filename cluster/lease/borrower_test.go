@@ -11,8 +11,8 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// A Renewal requests leased tokens and returns unused ones (Back). The holder's Loan gives the
-// total leased (Held) and the tokens left in the bucket (Level).
+// A Renewal requests leased tokens and returns unused ones (Returned). The holder's Loan gives the
+// total leased (Leased) and the tokens left in the bucket (Level).
 
 // A fakeHolder grants every request in full.
 type fakeHolder struct {
@@ -27,7 +27,7 @@ func (h *fakeHolder) NextSerial() uint64        { return uint64(len(h.renewals))
 
 func (h *fakeHolder) Lend(_ context.Context, r Renewal) (Loan, error) {
 	h.renewals = append(h.renewals, r)
-	return Loan{Holder: "b", Level: 1000, Held: r.Request.Cost, Lease: r.Lease}, h.err
+	return Loan{Holder: "b", Level: 1000, Leased: r.Request.Cost, Lease: r.Lease}, h.err
 }
 
 // A caller checks one key at a node that borrows from h.
@@ -102,7 +102,7 @@ func TestUnusedLeaseIsReturned(t *testing.T) {
 		c.b.RenewDue()
 		renewAll(c.b)
 	}
-	if last := c.h.renewals[len(c.h.renewals)-1]; last.Request.Cost != 0 || last.Back != lent {
+	if last := c.h.renewals[len(c.h.renewals)-1]; last.Request.Cost != 0 || last.Returned != lent {
 		t.Errorf("the last renewal is %+v, want %d tokens back", last, lent)
 	}
 }
@@ -129,7 +129,7 @@ func TestReturnAllWaitsForRenewal(t *testing.T) {
 		l.busy.Store(true)
 		time.AfterFunc(100*time.Millisecond, func() { l.busy.Store(false) })
 		c.b.ReturnAll(t.Context())
-		if last := c.h.renewals[len(c.h.renewals)-1]; last.Back == 0 || c.b.Count() != 0 {
+		if last := c.h.renewals[len(c.h.renewals)-1]; last.Returned == 0 || c.b.Count() != 0 {
 			t.Errorf("the last renewal is %+v, and %d leases are there; want the tokens back", last, c.b.Count())
 		}
 	})

@@ -38,18 +38,18 @@ type Renewal struct {
 	Partition ring.Partition
 	Request   bucket.Request // Cost is the desired total; 0 ends the lease
 	Serial    uint64         // increases per key
-	Rest      int64          // unspent tokens kept
-	Back      int64          // tokens returned
+	Kept      int64          // unspent tokens kept
+	Returned  int64          // tokens returned
 	Lease     time.Duration  // requested duration
 }
 
 // A Loan is the holder's response to a Renewal: the granted lease.
 type Loan struct {
-	Holder ring.Member
-	Level  int64         // tokens left in the bucket
-	Held   int64         // total leased to the node
-	Next   int64         // reserved for the next renewal
-	Lease  time.Duration // validity, from when the request was sent; 0 means core.LeaseFor
+	Holder   ring.Member
+	Level    int64         // tokens left in the bucket
+	Leased   int64         // total leased to the node
+	SetAside int64         // reserved for the next renewal
+	Lease    time.Duration // validity, from when the request was sent; 0 means core.LeaseFor
 }
 
 const (
@@ -143,13 +143,13 @@ func (b *Borrower) renew(ctx context.Context, l *Lease, end bool) {
 		return
 	}
 	if sent >= l.tokens.Until() { // otherwise the holder would count the expired tokens as spent
-		r.Back = l.tokens.End(sent)
+		r.Returned = l.tokens.End(sent)
 	}
-	r.Rest = l.tokens.Report(sent)
+	r.Kept = l.tokens.Report(sent)
 	loan, err := b.holders.Lend(ctx, r)
 	l.lastRenewalFailed = err != nil
 	switch {
-	case err == nil && r.Rest > 0 && loan.Held+loan.Next == 0: // the limit changed, so the holder recalls the tokens
+	case err == nil && r.Kept > 0 && loan.Leased+loan.SetAside == 0: // the limit changed, so the holder recalls the tokens
 		b.renew(ctx, l, true)
 	case err == nil:
 		l.onGrant(sent, b.holders.Now(), r, loan)
@@ -171,7 +171,7 @@ func failedRenewalBackoff() time.Duration { return 2 * core.LeaseOver(core.Lease
 func (b *Borrower) returnLease(ctx context.Context, l *Lease, r Renewal, sent bucket.Instant) {
 	l.returned = true
 	b.remove(l)
-	r.Back = l.tokens.End(sent) // sent even if 0, to release reserved tokens
+	r.Returned = l.tokens.End(sent) // sent even if 0, to release reserved tokens
 	if l.lastRenewalFailed && int64(sent) < l.notBefore.Load() {
 		return // see failedRenewalBackoff
 	}
@@ -182,20 +182,20 @@ func (l *Lease) onGrant(sent, now bucket.Instant, r Renewal, loan Loan) {
 	l.holder.Store(&loan.Holder)
 	l.level.Store(min(loan.Level, l.request.Limit.Burst))
 	lasts := cmp.Or(loan.Lease, core.LeaseFor)
-	l.tokens.Answered(sent, r.Rest, loan.Held, lasts) // makes the tokens spendable
+	l.tokens.OnResponse(sent, r.Kept, loan.Leased, lasts) // makes the tokens spendable
 	l.requestedAt, l.granted = sent, l.tokens.Left()
 	want := r.Request.Cost
 	l.renewBelow.Store(max(want/2, 1))
 	notBefore := int64(now)
 	switch {
-	case loan.Held >= want:
-	case loan.Held <= r.Rest && loan.Next > 0: // reserved, and about to be granted
+	case loan.Leased >= want:
+	case loan.Leased <= r.Kept && loan.SetAside > 0: // reserved, and about to be granted
 		l.backoff = min(max(2*l.backoff, pendingGrantBackoff), partialGrantBackoff)
 		notBefore += int64(l.backoff)
 	default:
 		notBefore += int64(partialGrantBackoff)
 	}
-	if loan.Held > r.Rest {
+	if loan.Leased > r.Kept {
 		l.backoff = 0
 	}
 	l.notBefore.Store(notBefore)

@@ -13,8 +13,8 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// A Renewal reports the unspent tokens that the borrower keeps (Rest) and returns (Back). The
-// holder's Loan gives the total leased (Held) and the tokens left in the bucket (Level).
+// A Renewal reports the unspent tokens that the borrower keeps (Kept) and returns (Returned). The
+// holder's Loan gives the total leased (Leased) and the tokens left in the bucket (Level).
 
 // A storeHolder lends from a real store, with instant replication.
 type storeHolder struct {
@@ -31,13 +31,13 @@ func (h *storeHolder) NextSerial() uint64        { h.serial++; return h.serial }
 
 func (h *storeHolder) Lend(_ context.Context, r Renewal) (Loan, error) {
 	h.requests++
-	ln := store.Lending{To: "a", Serial: r.Serial, Rest: r.Rest, Back: r.Back, For: core.LeaseFor}
+	ln := store.Lending{Borrower: "a", Serial: r.Serial, Kept: r.Kept, Returned: r.Returned, For: core.LeaseFor}
 	d, err := h.store.Lend(h.now, 0, &r.Request, &ln)
 	h.store.Lent(0, r.Request.Key, &ln)
 	if h.dropResponses {
 		return Loan{}, errors.New("no response")
 	}
-	return Loan{Holder: "b", Level: d.Remaining, Held: ln.Held, Next: ln.Next, Lease: ln.For}, err
+	return Loan{Holder: "b", Level: d.Remaining, Leased: ln.Leased, SetAside: ln.SetAside, Lease: ln.For}, err
 }
 
 // A storeFixture checks one key through a Borrower.

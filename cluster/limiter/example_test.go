@@ -172,7 +172,7 @@ func Example_flashSale() {
 			}
 		})
 	}
-	seller, err := nodes[0].Where("ticket")
+	seller, err := nodes[0].Locate("ticket")
 	if err != nil {
 		log.Fatal(err)
 	}

@@ -8,7 +8,7 @@ import (
 )
 
 // A Lane is a traffic class. A Transport should keep requests ordered within a lane, and avoid
-// head-of-line blocking between lanes, even if Handler.Answer blocks.
+// head-of-line blocking between lanes, even if Handler.Handle blocks.
 //
 // A roll from d8c31b6a allows no more lanes: it accepts a fixed number of connections per member.
 type Lane uint8
@@ -48,24 +48,24 @@ type LanePicker struct {
 // maxPlainReservations bounds each generation of a LanePicker, to about 300 kB.
 const maxPlainReservations = 1 << 14
 
-// Pick returns the lane of a, which is about to be sent to the given member.
-func (p *LanePicker) Pick(to ring.Member, a *Ask) Lane {
+// Pick returns the lane of req, which is about to be sent to the given member.
+func (p *LanePicker) Pick(to ring.Member, req *Request) Lane {
 	switch {
-	case a.Op == OpSchedule: // grows with the request rate, so it must not delay heartbeats
+	case req.Op == OpSchedule: // grows with the request rate, so it must not delay heartbeats
 		return LaneChecks
-	case a.Op.Tells() && a.Durable:
+	case req.Op.HasBody() && req.Durable:
 		return LaneMoves
-	case a.Op.Tells():
+	case req.Op.HasBody():
 		return LaneHeartbeats
 	}
-	for i := range a.Checks {
-		if p.mayBlock(to, a.Op, &a.Checks[i].Request) {
+	for i := range req.Checks {
+		if p.mayBlock(to, req.Op, &req.Checks[i].Request) {
 			return LaneSync
 		}
 	}
-	for i := range a.Checks {
-		c := &a.Checks[i]
-		if (c.Request.Reserve > 0 || c.Renew > 0) && c.Request.Durability != bucket.Sync && (a.Op == OpTake || a.Op == OpSettle) {
+	for i := range req.Checks {
+		c := &req.Checks[i]
+		if (c.Request.Reserve > 0 || c.Renew > 0) && c.Request.Durability != bucket.Sync && (req.Op == OpTake || req.Op == OpSettle) {
 			p.remember(reservationHash(to, &c.Request))
 		}
 	}
@@ -74,7 +74,7 @@ func (p *LanePicker) Pick(to ring.Member, a *Ask) Lane {
 
 func (p *LanePicker) mayBlock(to ring.Member, op Op, r *bucket.Request) bool {
 	switch op {
-	case OpTake, OpRefund, OpCharge, OpGive, OpDrain:
+	case OpTake, OpRefund, OpCharge, OpCredit, OpDrain:
 		return r.Durability == bucket.Sync && r.Cost > 0
 	case OpBlock, OpReset:
 		return r.Durability == bucket.Sync

@@ -9,16 +9,16 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// An Ask is a request to a peer. OpTell carries a cluster message, which uses LaneMoves if it is a
+// OpCoreMessage carries a cluster message, which uses LaneMoves if it is a
 // replica or handoff (Durable). LaneSync is for operations that may wait for the heir or a disk.
-// OpGive refunds tokens, and OpDrain takes as many as remain, up to the cost.
+// OpCredit refunds tokens, and OpDrain takes as many as remain, up to the cost.
 
-func newRequest(op Op, reqs ...bucket.Request) *Ask {
-	a := &Ask{Op: op}
+func newRequest(op Op, reqs ...bucket.Request) *Request {
+	req := &Request{Op: op}
 	for i := range reqs {
-		a.Checks = append(a.Checks, Check{Request: reqs[i]})
+		req.Checks = append(req.Checks, Check{Request: reqs[i]})
 	}
-	return a
+	return req
 }
 
 func slot(id string) bucket.Request {
@@ -33,14 +33,14 @@ func TestPick(t *testing.T) {
 	settle := func(id string) bucket.Request { return bucket.Request{Key: "k", ID: id} }
 	var p LanePicker
 	for _, step := range []struct {
-		name string
-		to   ring.Member
-		ask  *Ask
-		lane Lane
+		name    string
+		to      ring.Member
+		request *Request
+		lane    Lane
 	}{
-		{"heartbeat", "b", newRequest(OpTell), LaneHeartbeats},
+		{"heartbeat", "b", newRequest(OpCoreMessage), LaneHeartbeats},
 		{"scheduler batch", "b", newRequest(OpSchedule), LaneChecks},
-		{"replica", "b", &Ask{Op: OpTell, Durable: true}, LaneMoves},
+		{"replica", "b", &Request{Op: OpCoreMessage, Durable: true}, LaneMoves},
 		{"sync peek", "b", newRequest(OpTake, bucket.Request{Durability: bucket.Sync}), LaneChecks},
 		{"slot", "b", newRequest(OpTake, slot("alone")), LaneChecks},
 		{"its refund", "b", newRequest(OpRefund, slot("alone")), LaneChecks},
@@ -51,11 +51,11 @@ func TestPick(t *testing.T) {
 		{"settlement of that slot", "b", newRequest(OpSettle, settle("joint")), LaneSync},
 		{"mixed settlements", "b", newRequest(OpSettle, settle("alone"), settle("budget")), LaneSync},
 		{"sync charge", "b", newRequest(OpCharge, budget), LaneSync},
-		{"sync give", "b", newRequest(OpGive, budget), LaneSync},
+		{"sync give", "b", newRequest(OpCredit, budget), LaneSync},
 		{"sync drain", "b", newRequest(OpDrain, budget), LaneSync},
 		{"sync reset", "b", newRequest(OpReset, budget), LaneSync},
 	} {
-		if got := p.Pick(step.to, step.ask); got != step.lane {
+		if got := p.Pick(step.to, step.request); got != step.lane {
 			t.Errorf("%s: lane %v, expected %v", step.name, got, step.lane)
 		}
 	}

@@ -1,8 +1,8 @@
 // Package protocol defines peer messages and the transport interfaces. It is part of Noria's
 // engine; applications do not need it.
 //
-// A node gets a Peer from its Transport and passes it an Ask (a request). The remote Handler fills
-// in the Answer (the response). Package cluster implements Handler, and transport/peer a gRPC
+// A node gets a Peer from its Transport and passes it a Request. The remote Handler fills
+// in the Response. Package cluster implements Handler, and transport/peer a gRPC
 // Transport.
 //
 // # Adding a field
@@ -13,9 +13,9 @@
 //  1. Give it an unused number. A number below [FirstRequiredField] makes it ignorable: a node that
 //     does not know it skips it. A higher one makes it required: such a node rejects that one request
 //     or response with [ErrRequiredField]. Use that if skipping the field would give a wrong result.
-//  2. Encode it. For an Ask or Answer, edit transport/peerpb/peer.proto, run "make generate", and
+//  2. Encode it. For a Request or Response, edit transport/peerpb/peer.proto, run "make generate", and
 //     extend requestwire.go or responsewire.go in transport/peer. Ledger messages, scheduler messages
-//     and gossip metadata use cluster/protocol. Package core encodes the bodies of OpTell.
+//     and gossip metadata use cluster/protocol. Package core encodes the bodies of OpCoreMessage.
 //     Tests named TestEvery...FieldIsEncoded fail until the field is encoded or listed as local.
 //  3. For a required field, raise newestVersion, and send the field only to members that announce that
 //     version in their gossip metadata. Put it in a response only if the request asked for it, because
@@ -26,7 +26,7 @@
 //
 // # Adding an operation
 //
-// Add an Op in ask.go, its encoding in transport/peer, and its handler in cluster/decide.go. Nodes
+// Add an Op in request.go, its encoding in transport/peer, and its handler in cluster/decide.go. Nodes
 // without it reject it, so raise newestVersion as for a required field.
 //
 // This package is outside the contract of docs/reference/go-packages.md, and may change in any release.
@@ -39,29 +39,29 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// Errors for an Ask that got no response. The limit's OnLost rule then applies.
+// Errors for a Request that got no response. The limit's OnLost rule then applies.
 var (
 	// ErrPeerLost means that the stream broke, or was refused (then with syscall.ECONNREFUSED).
-	ErrPeerLost     = errors.New("peer unreachable")
-	ErrPeerSilent   = errors.New("peer did not respond in time")         // Wait or Most expired, or earlier requests are outstanding
-	ErrPeerBusy     = errors.New("queue to the peer is full")            // nothing was sent
-	ErrPeerRefused  = errors.New("peer connection rejected")             // ring, label or protocol mismatch
-	ErrAskInvalid   = errors.New("peer rejected the request as invalid") // Answer.Reason has the reason
-	ErrPeerShutdown = errors.New("transport has been shut down")         // Close was called
+	ErrPeerLost       = errors.New("peer unreachable")
+	ErrPeerSilent     = errors.New("peer did not respond in time")         // Wait or MaxWait expired, or earlier requests are outstanding
+	ErrPeerBusy       = errors.New("queue to the peer is full")            // nothing was sent
+	ErrPeerRefused    = errors.New("peer connection rejected")             // ring, label or protocol mismatch
+	ErrInvalidRequest = errors.New("peer rejected the request as invalid") // Response.Reason has the reason
+	ErrPeerShutdown   = errors.New("transport has been shut down")         // Close was called
 )
 
 // FirstRequiredField is the lowest number of a field that a receiver must not skip.
 const FirstRequiredField = 1000
 
 // ErrRequiredField means that a message has a required field that this release does not know.
-// For a response, the error of the Ask also wraps ErrAskInvalid, although it may have been executed.
+// For a response, the error of the Request also wraps ErrInvalidRequest, although it may have been executed.
 var ErrRequiredField = errors.New("unknown required field; upgrade the node that received it")
 
-// ErrPeerHungUp is an error of Greet: the connection was accepted and promptly closed without any
+// ErrPeerHungUp is an error of Handshake: the connection was accepted and promptly closed without any
 // data, as by a sidecar proxy whose process has exited.
 var ErrPeerHungUp = errors.New("peer closed the connection without a response")
 
-// A Transport carries Asks between nodes. transport/peer implements it over gRPC. Its methods are
+// A Transport carries Requests between nodes. transport/peer implements it over gRPC. Its methods are
 // safe for concurrent use.
 type Transport interface {
 	// Listen opens the peer port and returns the bound address. It is called once, before Serve.
@@ -71,26 +71,26 @@ type Transport interface {
 	// is the node's handshake.
 	Serve(ctx context.Context, self Hello, h Handler) error
 
-	// Peer returns the connection to the member id at addr. It does not block: the first Ask connects.
+	// Peer returns the connection to the member id at addr. It does not block: the first Send connects.
 	Peer(id ring.Member, addr string) Peer
 
-	// Greet returns the Hello of the node at addr. It blocks at most until ctx ends.
-	Greet(ctx context.Context, addr string) (Hello, error)
+	// Handshake returns the Hello of the node at addr. It blocks at most until ctx ends.
+	Handshake(ctx context.Context, addr string) (Hello, error)
 
-	// Close closes the listener and all peers. Pending Asks fail with ErrPeerShutdown.
+	// Close closes the listener and all peers. Pending Requests fail with ErrPeerShutdown.
 	Close() error
 }
 
-// A Peer carries Asks to one member.
+// A Peer carries Requests to one member.
 type Peer interface {
-	// Ask sends a without blocking, and owns it until a.Done. That is called exactly once, from any
-	// goroutine, possibly before Ask returns.
-	Ask(a *Ask)
+	// Send sends req without blocking, and owns it until req.Done. That is called exactly once, from any
+	// goroutine, possibly before Send returns.
+	Send(req *Request)
 
-	// Back reports that the member is alive, so the peer skips its reconnect backoff.
-	Back()
+	// ResetBackoff reports that the member is alive, so the peer skips its reconnect backoff.
+	ResetBackoff()
 
-	// Close closes the connection. Pending Asks fail with ErrPeerLost.
+	// Close closes the connection. Pending Requests fail with ErrPeerLost.
 	Close()
 }
 
@@ -99,9 +99,9 @@ type Handler interface {
 	// Hello returns an error if this node rejects the handshake h.
 	Hello(h Hello) error
 
-	// Answer fills in the responses to one peer's batch. It must not retain asks or their strings.
+	// Handle fills in the responses to one peer's batch. It must not retain reqs or their strings.
 	// It blocks only in a Lane that may block: for the disk, and up to Wait for an heir.
-	Answer(from ring.Member, asks []Ask)
+	Handle(from ring.Member, reqs []Request)
 }
 
 // A DeferringHandler can set aside the requests that wait long for an heir or disk, so that they do
@@ -109,26 +109,26 @@ type Handler interface {
 type DeferringHandler interface {
 	Handler
 
-	// AnswerOrDefer is Answer, but waits only briefly for heirs. It executes all requests in order,
+	// HandleOrDefer is Handle, but waits only briefly for heirs. It executes all requests in order,
 	// and returns those that have no response yet.
 	//
 	// If there are any, the caller then calls next until that returns none, from one goroutine at a
 	// time. Each call blocks until more of them have their responses, and returns those. Once ctx
 	// ends, the others fail as if their heirs were late. deferred is sorted by Index.
-	AnswerOrDefer(from ring.Member, asks []Ask) (deferred []DeferredAsk, next func(ctx context.Context) []DeferredAsk)
+	HandleOrDefer(from ring.Member, reqs []Request) (deferred []DeferredRequest, next func(ctx context.Context) []DeferredRequest)
 }
 
-// A DeferredAsk is a request whose response comes after those to the rest of its batch.
-type DeferredAsk struct {
-	Index int  // in the batch
-	Ask   *Ask // a copy for the response; the request's strings are invalid
+// A DeferredRequest gets its response after those to the rest of its batch.
+type DeferredRequest struct {
+	Index   int      // in the batch
+	Request *Request // a copy for the response; the request's strings are invalid
 }
 
 // A Refusal describes a rejected connection to or from a member.
 type Refusal struct {
-	ID  ring.Member
-	By  Refuser
-	Why string // one human-readable line
+	ID     ring.Member
+	By     Refuser
+	Reason string // one human-readable line
 }
 
 // A Refuser identifies the rejecting side.

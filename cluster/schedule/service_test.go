@@ -20,7 +20,7 @@ import (
 
 // A turn is the scheduler's permission for one waiting call to check its limits. A Demand is its
 // request under one limit. With Learn, the limit adapts to the amount that the upstream reports.
-// The pool has a node's waiting calls. An Ask is a request to a peer.
+// The pool has a node's waiting calls. A Request is a request to a peer.
 
 // A fixture is the nodes a, b and c, with a scheduler and its limit at c.
 type fixture struct {
@@ -37,7 +37,7 @@ type fixture struct {
 type span struct{ began, ended time.Time }
 
 // A tap intercepts scheduler messages to a peer.
-type tap func(p protocol.Peer, a *protocol.Ask)
+type tap func(p protocol.Peer, req *protocol.Request)
 
 type (
 	tappedTransport struct {
@@ -55,13 +55,13 @@ func (t tappedTransport) Peer(id ring.Member, addr string) protocol.Peer {
 	return tappedPeer{t.Transport.Peer(id, addr), id, t.fixture}
 }
 
-func (p tappedPeer) Ask(a *protocol.Ask) {
-	if tap := p.fixture.tap.Load(); tap != nil && a.Op == protocol.OpSchedule {
-		a.Holder = p.id
-		(*tap)(p.Peer, a)
+func (p tappedPeer) Send(req *protocol.Request) {
+	if tap := p.fixture.tap.Load(); tap != nil && req.Op == protocol.OpSchedule {
+		req.Holder = p.id
+		(*tap)(p.Peer, req)
 		return
 	}
-	p.Peer.Ask(a)
+	p.Peer.Send(req)
 }
 
 func (r *fixture) setTap(f tap) { r.tap.Store(&f) }
@@ -200,30 +200,30 @@ func TestWeightsSurviveFaults(t *testing.T) {
 			r.Settle()
 		},
 		"rejecting holder": func(r *fixture) {
-			r.expectFallback(func(_ protocol.Peer, a *protocol.Ask) { a.Answer.Status = protocol.Invalid; a.Done(nil) })
+			r.expectFallback(func(_ protocol.Peer, req *protocol.Request) { req.Response.Status = protocol.Invalid; req.Done(nil) })
 		},
 		"one way": func(r *fixture) {
-			r.expectFallback(func(p protocol.Peer, a *protocol.Ask) {
-				if a.Holder == "c" {
-					p.Ask(a)
+			r.expectFallback(func(p protocol.Peer, req *protocol.Request) {
+				if req.Holder == "c" {
+					p.Send(req)
 				} else {
-					a.Done(protocol.ErrPeerLost)
+					req.Done(protocol.ErrPeerLost)
 				}
 			})
 		},
 		"lost and late batches": func(r *fixture) {
 			var count atomic.Int64
-			r.setTap(func(p protocol.Peer, a *protocol.Ask) {
+			r.setTap(func(p protocol.Peer, req *protocol.Request) {
 				switch count.Add(1) % 11 {
 				case 0:
-					late := protocol.NewAsk()
-					late.Op, late.Body, late.Wait = a.Op, a.Body, a.Wait
-					time.AfterFunc(400*time.Millisecond, func() { p.Ask(late) })
+					late := protocol.NewRequest()
+					late.Op, late.Body, late.Wait = req.Op, req.Body, req.Wait
+					time.AfterFunc(400*time.Millisecond, func() { p.Send(late) })
 					fallthrough
 				case 5:
-					a.Done(protocol.ErrPeerSilent)
+					req.Done(protocol.ErrPeerSilent)
 				default:
-					p.Ask(a)
+					p.Send(req)
 				}
 			})
 			time.Sleep(4 * time.Second)

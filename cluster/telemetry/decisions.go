@@ -23,20 +23,20 @@ func (c Count) Total() uint64 { return c.Allowed + c.Denied }
 // Decisions counts local callers' checks since startup, by source. An all-or-nothing check counts
 // once per limit if allowed, and once per denying limit otherwise.
 type Decisions struct {
-	Here     Count `json:"here"`     // decided by this node, as the holder
-	Asked    Count `json:"asked"`    // forwarded to another holder
-	Lease    Count `json:"lease"`    // allowed by a lease
-	Denial   Count `json:"denial"`   // denied by a cached denial
-	Degraded Count `json:"degraded"` // decided without the holder, by the rule on_lost
+	Local     Count `json:"here"`     // decided by this node, as the holder
+	Forwarded Count `json:"asked"`    // forwarded to another holder
+	Lease     Count `json:"lease"`    // allowed by a lease
+	Denial    Count `json:"denial"`   // denied by a cached denial
+	Degraded  Count `json:"degraded"` // decided without the holder, by the rule on_lost
 
-	// Peers are checks decided for other nodes, which count them as Asked.
+	// Peers are checks decided for other nodes, which count them as Forwarded.
 	Peers Count `json:"peers"`
 }
 
 // Sum totals local callers' checks. Degraded ones count only as degraded.
 func (d *Decisions) Sum() (allowed, denied, degraded uint64) {
-	allowed = d.Here.Allowed + d.Asked.Allowed + d.Lease.Allowed + d.Denial.Allowed
-	denied = d.Here.Denied + d.Asked.Denied + d.Lease.Denied + d.Denial.Denied
+	allowed = d.Local.Allowed + d.Forwarded.Allowed + d.Lease.Allowed + d.Denial.Allowed
+	denied = d.Local.Denied + d.Forwarded.Denied + d.Lease.Denied + d.Denial.Denied
 	return allowed, denied, d.Degraded.Total()
 }
 
@@ -116,8 +116,8 @@ type watchRecord struct {
 	decision bucket.Decision
 }
 
-// A Sight is one decision on a watched key, recorded by the node that received the request.
-type Sight struct {
+// A WatchedDecision is one decision on a watched key, recorded by the node that received the request.
+type WatchedDecision struct {
 	Seq       uint64        `json:"seq"`    // starts at 1 with the watch
 	Ago       time.Duration `json:"ago_ns"` // age at report time
 	Allowed   bool          `json:"allowed"`
@@ -159,14 +159,14 @@ func (w *watch) add(now bucket.Instant, r *bucket.Request, d *bucket.Decision) {
 }
 
 // Watch returns key's retained decisions after seq, oldest first, and watches key for another 15 seconds.
-func (t *Watches) Watch(now bucket.Instant, key string, seq uint64) []Sight {
+func (t *Watches) Watch(now bucket.Instant, key string, seq uint64) []WatchedDecision {
 	w := t.renew(now, key)
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	var sights []Sight
+	var sights []WatchedDecision
 	for s := max(seq, w.last-uint64(len(w.records))) + 1; s <= w.last; s++ {
 		it := &w.records[(s-1)%maxWatchRecords]
-		sights = append(sights, Sight{
+		sights = append(sights, WatchedDecision{
 			Seq: s, Ago: max(now.Sub(it.at), 0), Allowed: it.decision.Allowed, Cost: it.cost, Limit: it.limit.String(),
 			Source: it.decision.Source.String(), Remaining: it.decision.Remaining, Retry: it.decision.RetryAfter, By: it.decision.Node,
 		})

@@ -99,14 +99,14 @@ func (k EventKind) IsMembership() bool {
 // CountMoves returns how many of the counted partitions moved with an event of the given kind.
 func CountMoves(c *core.Counts, kind EventKind) (moved uint64) {
 	for how, n := range c.Moved {
-		if kindOfMove(core.How(how)) == kind {
+		if kindOfMove(core.MoveCause(how)) == kind {
 			moved += n
 		}
 	}
 	return moved
 }
 
-func kindOfMove(h core.How) EventKind {
+func kindOfMove(h core.MoveCause) EventKind {
 	switch h {
 	case core.TakenIn:
 		return EventTakenIn
@@ -231,10 +231,10 @@ func (e *Events) Flush(decides bool) (isDone bool) {
 		return false
 	}
 	order := slices.SortedFunc(maps.Keys(e.moves), func(a, b core.Move) int {
-		return cmp.Or(cmp.Compare(a.How, b.How), cmp.Compare(a.With, b.With))
+		return cmp.Or(cmp.Compare(a.Cause, b.Cause), cmp.Compare(a.With, b.With))
 	})
 	for _, m := range order {
-		e.addLocked(Event{Kind: kindOfMove(m.How), Member: m.With, Partitions: e.moves[m]})
+		e.addLocked(Event{Kind: kindOfMove(m.Cause), Member: m.With, Partitions: e.moves[m]})
 	}
 	e.moves = nil
 	return true

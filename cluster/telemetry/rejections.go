@@ -18,7 +18,7 @@ const (
 
 // A Refusal aggregates one sender's rejected requests with the same bucket and reason, ignoring numbers.
 type Refusal struct {
-	Node  ring.Member `json:"-"` // the rejecting node; set by cluster.Node.Look
+	Node  ring.Member `json:"-"` // the rejecting node; set by cluster.Node.Lookup
 	Who   Who         `json:"who"`
 	Limit string      `json:"limit"` // limit name; empty, like Key, if no limit was the cause
 	Key   string      `json:"key"`

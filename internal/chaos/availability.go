@@ -10,7 +10,7 @@ import (
 // A fault takes effect at Down and ends at Over, and the cluster has converged at Calm. Late is
 // this machine's timer delay, which extends the time bounds. The Plan is the run's configuration.
 // A fault's Side lists the minority or frozen (paused) nodes, and Beside marks a kill concurrent
-// with another fault. Fallen lists unexpected node failures, and Asked is the node that received a
+// with another fault. Crashed lists unexpected node failures, and Asked is the node that received a
 // request.
 //
 // Each check returns a Promise: a guarantee's Number in the manual, its Bound, the observed value
@@ -279,10 +279,10 @@ func (j *checker) verifyQuorumFailover(f Fault) (p Promise, ok bool) {
 }
 
 func (j *checker) verifyNoExits() Promise {
-	p := Promise{Name: "nodes stay up and come back", Bound: "0 exits", Kept: len(j.Fallen) == 0, Seen: "0"}
-	if len(j.Fallen) > 0 {
-		first, _, _ := strings.Cut(j.Fallen[0], "\n") // the verdict's notes have the rest
-		p.Seen = fmt.Sprintf("%d: %s", len(j.Fallen), first)
+	p := Promise{Name: "nodes stay up and come back", Bound: "0 exits", Kept: len(j.Crashed) == 0, Seen: "0"}
+	if len(j.Crashed) > 0 {
+		first, _, _ := strings.Cut(j.Crashed[0], "\n") // the verdict's notes have the rest
+		p.Seen = fmt.Sprintf("%d: %s", len(j.Crashed), first)
 	}
 	return p
 }

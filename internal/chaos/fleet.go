@@ -106,8 +106,8 @@ type Settler interface {
 
 // A Witness is a Fleet that monitors its nodes.
 type Witness interface {
-	// Fallen describes unexpected exits and failed shutdowns.
-	Fallen() []string
+	// Crashed describes unexpected exits and failed shutdowns.
+	Crashed() []string
 
 	// Changes returns the number of reported membership changes.
 	Changes() int

@@ -95,7 +95,7 @@ type History struct {
 	Faults  []Fault       // sorted by Began
 	Limits  []uint8       // by key: index in Plan.Limits
 	Skipped int64         // requests that were not sent in time because too many were in flight
-	Fallen  []string      // unexpected node failures
+	Crashed []string      // unexpected node failures
 	Late    time.Duration // largest delay of this machine's timers
 	Stolen  float64       // CPU steal, as a fraction
 	Crowded float64       // mean runnable threads per CPU; 0 if unknown

@@ -216,9 +216,9 @@ func (r *runner) history(records []Record, took time.Duration, stopped bool) *Hi
 		h.isService, h.serviceOutput = true, s.output()
 		h.Undone = append(r.missingCloses(s), h.Undone...)
 	}
-	h.Fallen = r.nodeFailures
+	h.Crashed = r.nodeFailures
 	if w, ok := r.fleet.(Witness); ok {
-		h.Fallen = append(h.Fallen, w.Fallen()...)
+		h.Crashed = append(h.Crashed, w.Crashed()...)
 	}
 	slices.SortStableFunc(h.Faults, func(a, b Fault) int { return cmp.Compare(a.Began, b.Began) })
 	return h

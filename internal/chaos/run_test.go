@@ -15,7 +15,7 @@ import (
 
 // A Plan configures a chaos run, and Judge checks its history: the verdict is Kept if all
 // guarantees held. A fault ends at Over, and the cluster has converged at Calm. Hit marks the
-// affected node's keys, and a Missed fault is a live node declared dead. Fallen lists unexpected
+// affected node's keys, and a Missed fault is a live node declared dead. Crashed lists unexpected
 // node failures. A frozen node is paused with its connections open.
 
 // runStopped runs p on a fake cluster, and ends the context after the given time.
@@ -139,7 +139,7 @@ type flappingCluster struct {
 	spuriousAt time.Time
 }
 
-func (s flappingCluster) Fallen() []string { return nil }
+func (s flappingCluster) Crashed() []string { return nil }
 
 func (s flappingCluster) Changes() int {
 	s.mu.Lock()

@@ -279,8 +279,8 @@ func (f *processCluster) setFrozen(name string, frozen bool) error {
 	return n.Resume()
 }
 
-// Fallen implements Witness by listing crashed nodes.
-func (f *processCluster) Fallen() []string {
+// Crashed implements Witness by listing crashed nodes.
+func (f *processCluster) Crashed() []string {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	var fallen []string

@@ -234,8 +234,8 @@ func (s *service) Check(ctx context.Context, name string, c Check) (Answer, erro
 	return resp, err
 }
 
-// Fallen implements Witness.
-func (s *service) Fallen() (exited []string) {
+// Crashed implements Witness.
+func (s *service) Crashed() (exited []string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for name, r := range s.replicas {

@@ -139,6 +139,6 @@ func verifySurge(h *History) Verdict {
 	if h.Skipped > 0 {
 		v.Notes = append(v.Notes, fmt.Sprintf("skipped %s, because too many were in flight", plural(int(h.Skipped), "call")))
 	}
-	v.Notes = append(v.Notes, h.Fallen...)
+	v.Notes = append(v.Notes, h.Crashed...)
 	return v
 }

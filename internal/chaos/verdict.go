@@ -100,8 +100,8 @@ func Judge(h *History) Verdict {
 	for i := range v.Promises {
 		v.Kept = v.Kept && v.Promises[i].Kept
 	}
-	if len(h.Fallen) > 0 && strings.Contains(h.Fallen[0], "\n") {
-		v.Notes = append(slices.Clone(v.Notes), h.Fallen[0])
+	if len(h.Crashed) > 0 && strings.Contains(h.Crashed[0], "\n") {
+		v.Notes = append(slices.Clone(v.Notes), h.Crashed[0])
 	}
 	if !v.Kept {
 		v.Notes = slices.Concat(v.Notes, h.serviceOutput)

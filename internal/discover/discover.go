@@ -15,8 +15,8 @@ import (
 	"github.com/noriahq/noria/cluster/gossip"
 )
 
-// Most is the maximum number of addresses that Find returns.
-const Most = gossip.MaxFound
+// MaxAddrs is the maximum number of addresses that Find returns.
+const MaxAddrs = gossip.MaxFound
 
 // sourceTimeout keeps a hung resolver from blocking other sources.
 const sourceTimeout = 5 * time.Second
@@ -98,10 +98,10 @@ func (f *Finder) readSource(ctx context.Context, s Source) ([]string, error) {
 	}
 }
 
-// appendNew appends b to a without duplicates, up to Most addresses.
+// appendNew appends b to a without duplicates, up to MaxAddrs addresses.
 func appendNew(a, b []string) []string {
 	for _, addr := range b {
-		if len(a) < Most && !slices.Contains(a, addr) {
+		if len(a) < MaxAddrs && !slices.Contains(a, addr) {
 			a = append(a, addr)
 		}
 	}

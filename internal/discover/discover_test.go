@@ -245,14 +245,14 @@ func FuzzParse(f *testing.F) {
 func TestFindIsCapped(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "nodes")
 	var text strings.Builder
-	for i := range discover.Most {
+	for i := range discover.MaxAddrs {
 		text.WriteString("10.1." + strconv.Itoa(i/256) + "." + strconv.Itoa(i%256) + ":7946\n")
 	}
 	if err := os.WriteFile(path, []byte(text.String()), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	f := finder(t, serve(t), "file://"+path, "10.0.0.8:7946")
-	if got, err := f.Find(t.Context()); len(got) != discover.Most || err != nil {
-		t.Errorf("Find returns %d addresses, %v, want %d", len(got), err, discover.Most)
+	if got, err := f.Find(t.Context()); len(got) != discover.MaxAddrs || err != nil {
+		t.Errorf("Find returns %d addresses, %v, want %d", len(got), err, discover.MaxAddrs)
 	}
 }

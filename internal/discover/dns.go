@@ -37,7 +37,7 @@ func (f *Finder) lookupServices(ctx context.Context, name string) ([]string, err
 	if err != nil && len(records) == 0 {
 		return nil, lookupError(err)
 	}
-	records = records[:min(len(records), Most)]
+	records = records[:min(len(records), MaxAddrs)]
 	found, errs := make([][]string, len(records)), make([]error, len(records))
 	var tasks sync.WaitGroup
 	semaphore := make(chan struct{}, maxConcurrentLookups)

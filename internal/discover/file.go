@@ -67,8 +67,8 @@ func parseFile(path string) ([]Source, error) {
 		if err != nil {
 			return nil, fmt.Errorf("line %d: %w", number, err)
 		}
-		if len(sources) == Most {
-			return nil, fmt.Errorf("line %d: more than %d addresses", number, Most)
+		if len(sources) == MaxAddrs {
+			return nil, fmt.Errorf("line %d: more than %d addresses", number, MaxAddrs)
 		}
 		sources = append(sources, s)
 	}

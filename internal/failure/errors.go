@@ -119,7 +119,7 @@ func failureTable() []failureRow {
 		{protocol.ErrConfig, badInput("bad-configuration", "Invalid configuration")},
 		{protocol.ErrStateDir, badInput("bad-configuration", "Invalid configuration")},
 		{protocol.ErrNotLent, newFailure(codes.FailedPrecondition, http.StatusConflict, "not-lent", "Lease not granted")},
-		{protocol.ErrAskInvalid, newFailure(codes.Internal, http.StatusInternalServerError, "internal", "Internal error")},
+		{protocol.ErrInvalidRequest, newFailure(codes.Internal, http.StatusInternalServerError, "internal", "Internal error")},
 		{protocol.ErrAlive, newFailure(codes.FailedPrecondition, http.StatusConflict, "member-alive", "Member is alive")},
 		{protocol.ErrNotMissing, newFailure(codes.NotFound, http.StatusNotFound, "not-missing", "Member is not missing")},
 		{protocol.ErrUnsure, newFailure(codes.FailedPrecondition, http.StatusConflict, "may-be-alive", "Member may be alive")},

@@ -44,7 +44,7 @@ func startPagePolicy(t *testing.T, name, heading string, mock http.HandlerFunc) 
 		}
 		return p
 	}
-	if warnings := load(block[1]).Doubts(); len(warnings) > 0 {
+	if warnings := load(block[1]).Warnings(); len(warnings) > 0 {
 		t.Errorf("the policy has warnings: %q", warnings)
 	}
 	// The fixture's network has no TLS, and a fixed client address.

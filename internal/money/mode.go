@@ -28,12 +28,12 @@ func (p *Price) WeightsIn(prompt int64, m Mode) Weights {
 	return w
 }
 
-// DearestIn returns the highest prices that a request for m can get, like Dearest. Without a
+// MaxWeightsIn returns the highest prices that a request for m can get, like MaxWeights. Without a
 // region, it assumes the most expensive, because the account's default may be any.
-func (p *Price) DearestIn(prompt int64, m Mode) Weights {
-	w, region := p.Dearest(prompt, m.Tier), p.multipliers[m.Region]
+func (p *Price) MaxWeightsIn(prompt int64, m Mode) Weights {
+	w, region := p.MaxWeights(prompt, m.Tier), p.multipliers[m.Region]
 	if tier := p.tierOf(m); tier != m.Tier {
-		raise(&w, new(p.Dearest(prompt, tier)))
+		raise(&w, new(p.MaxWeights(prompt, tier)))
 	}
 	for name, factor := range p.multipliers {
 		if m.Region == "" && name != fast {

@@ -104,13 +104,13 @@ func (p *Price) Weights(prompt int64, serviceTier string) Weights {
 	return w
 }
 
-// promptMargin is the safety factor that Dearest applies to prompt estimates.
+// promptMargin is the safety factor that MaxWeights applies to prompt estimates.
 const promptMargin = 2
 
-// Dearest returns the highest price of each kind that a call can get, for a reservation. The prompt
+// MaxWeights returns the highest price of each kind that a call can get, for a reservation. The prompt
 // may be up to twice the estimate. serviceTier is the requested tier, or "". The caller decides
 // which kinds apply.
-func (p *Price) Dearest(prompt int64, serviceTier string) (w Weights) {
+func (p *Price) MaxWeights(prompt int64, serviceTier string) (w Weights) {
 	prompt = min(prompt, math.MaxInt64/promptMargin) * promptMargin
 	p.standard.raiseUpTo(&w, prompt) // providers fall back to it from any tier
 	for i := range p.tiers {

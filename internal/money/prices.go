@@ -22,8 +22,8 @@ type Prices struct {
 	warnings  []string
 }
 
-// Doubts returns warnings about valid but suspicious prices, prefixed with path, line and column.
-func (p *Prices) Doubts() []string {
+// Warnings returns warnings about valid but suspicious prices, prefixed with path, line and column.
+func (p *Prices) Warnings() []string {
 	if p == nil {
 		return nil
 	}

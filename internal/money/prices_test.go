@@ -10,7 +10,7 @@ import (
 	"github.com/noriahq/noria/internal/testkit/testtier"
 )
 
-// A step is a set of prices for prompts above a given length, such as above_200k. Doubts returns a
+// A step is a set of prices for prompts above a given length, such as above_200k. Warnings returns a
 // file's warnings, and NewGap warns about a price that a call needed but the file lacks.
 
 // tiered has a model with all fields.
@@ -86,7 +86,7 @@ func TestCosts(t *testing.T) {
 	}
 }
 
-// Dearest (the highest possible prices) covers exactly the prompt lengths and tiers that a call can reach.
+// MaxWeights (the highest possible prices) covers exactly the prompt lengths and tiers that a call can reach.
 func TestDearest(t *testing.T) {
 	auto := strings.Replace(tiered, "priority: {", "priority: {auto: true, ", 1)
 	for _, c := range []struct {
@@ -104,7 +104,7 @@ func TestDearest(t *testing.T) {
 		{auto, "default", 0, 3.75, 15},
 		{"m: {input: 1, output: 2, reasoning: 3}", "", 0, 1, 2},
 	} {
-		if w := priceIn(t, c.file).Dearest(c.prompt, c.tier); w[CacheWrite] != int64(c.write*1e6) ||
+		if w := priceIn(t, c.file).MaxWeights(c.prompt, c.tier); w[CacheWrite] != int64(c.write*1e6) ||
 			w[Output] != int64(c.output*1e6) {
 			t.Errorf("%d tokens in the tier %q reserve at %v, want %v and %v", c.prompt, c.tier, w, c.write, c.output)
 		}
@@ -213,7 +213,7 @@ func TestPerTokenPricesGetWarning(t *testing.T) {
 		"m: {input: 0.005, output: 0, cached: 0.0005, seconds: 0.0001}":          "",
 		"m: {input: 0, output: 0, images: 0.000000000001, searches: 0.00000001}": "",
 	} {
-		if got := strings.Join(mustParse(t, text).Doubts(), "\n"); !strings.HasSuffix(got, want) || (got == "") != (want == "") {
+		if got := strings.Join(mustParse(t, text).Warnings(), "\n"); !strings.HasSuffix(got, want) || (got == "") != (want == "") {
 			t.Errorf("%s\ngives %q, want %q", text, got, want)
 		}
 	}
@@ -251,7 +251,7 @@ func FuzzParsePrices(f *testing.F) {
 			return
 		}
 		p, n := prices.Highest(), int64(estimate)
-		most := p.Dearest(n, tier)
+		most := p.MaxWeights(n, tier)
 		for _, w := range []Weights{p.Weights(n/2, tier), p.Weights(n, tier), p.Weights(2*n, tier), p.Weights(2*n, "")} {
 			for k := range Kinds {
 				if w[k] < 0 || w[k] > most[k] {
@@ -266,7 +266,7 @@ func BenchmarkPriceOfCall(b *testing.B) {
 	prices, used := mustParse(b, tiered), Counts{Input: 1000, Output: 100}
 	for b.Loop() {
 		p, _ := prices.Of("m-2024-08-06")
-		most, actual := p.Dearest(1000, ""), p.Weights(1000, "default")
+		most, actual := p.MaxWeights(1000, ""), p.Weights(1000, "default")
 		_, _ = most.Cost(&used), actual.Cost(&used)
 	}
 }

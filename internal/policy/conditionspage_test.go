@@ -13,7 +13,7 @@ import (
 	"testing"
 )
 
-// Route.Meet collects the limits that apply to a request, and their keys, in a Met. Doubts returns
+// Route.Meet collects the limits that apply to a request, and their keys, in a Met. Warnings returns
 // a policy's lint warnings.
 
 func conditionsPage(t *testing.T) string {
@@ -123,7 +123,7 @@ func TestManualPolicy(t *testing.T) {
 	text, _, _ = strings.Cut(text, "```")
 	p := mustParse(t, text, nil)
 	got := matchedLimits(t, p, requestOf(t, "GET /tenants/acme?format=csv"))
-	if warnings := p.Doubts(); len(warnings) > 0 || len(got) != len(p.Limits) {
+	if warnings := p.Warnings(); len(warnings) > 0 || len(got) != len(p.Limits) {
 		t.Errorf("warnings are %q, and the request matches %q; want none and all limits", warnings, got)
 	}
 }

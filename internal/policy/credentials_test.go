@@ -6,12 +6,12 @@ import (
 	"testing"
 )
 
-// Doubts returns a policy's lint warnings.
+// Warnings returns a policy's lint warnings.
 
 func warningsContaining(t *testing.T, part, text string, env map[string]string) string {
 	t.Helper()
 	found := ""
-	for _, warning := range parseFragment(t, text, env).Doubts() {
+	for _, warning := range parseFragment(t, text, env).Warnings() {
 		if strings.Contains(warning, part) {
 			found += warning + "\n"
 		}
@@ -122,7 +122,7 @@ func TestUnexpandedVariablesAreReported(t *testing.T) {
 		p, err := Parse("a.yaml", []byte(text), nil)
 		got := fmt.Sprint(err)
 		if err == nil {
-			got = strings.Join(p.Doubts(), "\n")
+			got = strings.Join(p.Warnings(), "\n")
 		}
 		isReported := strings.Contains(got, "would be used literally") || strings.Contains(got, "not expanded")
 		if isReported != (want != "") || !strings.Contains(got, want) {

@@ -4,7 +4,7 @@
 // The manual describes [the policy] and its [keys and conditions]. Editors can use
 // noria.schema.json in this directory.
 //
-// [Parse] returns a [Policy] or all errors in the file. [Policy.Doubts] returns warnings.
+// [Parse] returns a [Policy] or all errors in the file. [Policy.Warnings] returns warnings.
 // [Policy.Routing] finds a request's routes, and [Route.Meet] collects the applicable limits with
 // their keys and amounts, such as 100/s. [Fields] lists the file's fields.
 //

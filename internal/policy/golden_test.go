@@ -71,7 +71,7 @@ func findings(text string) (all []string) {
 	if err != nil {
 		return strings.Split(err.Error(), "\n")
 	}
-	for _, warning := range p.Doubts() {
+	for _, warning := range p.Warnings() {
 		all = append(all, "warning: "+warning)
 	}
 	return all

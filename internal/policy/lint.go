@@ -10,9 +10,9 @@ import (
 	"github.com/noriahq/noria/internal/policy/strict"
 )
 
-// Doubts returns one-sentence warnings about settings that work as written, but are probably
+// Warnings returns one-sentence warnings about settings that work as written, but are probably
 // mistakes. A correct policy can avoid each. Parse rejects guards that can never apply.
-func (p *Policy) Doubts() (all []string) {
+func (p *Policy) Warnings() (all []string) {
 	if open := p.OpenCredentials(); open != "" {
 		all = append(all, open)
 	}

@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// Doubts returns a policy's lint warnings. DoubtTier returns the one for an unknown tier.
+// Warnings returns a policy's lint warnings. DoubtTier returns the one for an unknown tier.
 // CoversStrangers reports whether networks are wide enough to include untrusted hosts.
 
 func TestWarnTokenLimitBelowReservation(t *testing.T) {
@@ -59,7 +59,7 @@ func TestWarnUnknownTier(t *testing.T) {
 			t.Errorf("tier %q: %q, want %q", tier, got, want)
 		}
 	}
-	if got := mustParse(t, "identities: {anonymous_tier: Free}\n"+limits, nil).Doubts(); len(got) != 1 ||
+	if got := mustParse(t, "identities: {anonymous_tier: Free}\n"+limits, nil).Warnings(); len(got) != 1 ||
 		!strings.HasPrefix(got[0], `identities.anonymous_tier: no limit defines tier "Free", did you mean free?`) {
 		t.Errorf("anonymous_tier: Free gives the warnings %q", got)
 	}

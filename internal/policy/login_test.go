@@ -9,7 +9,7 @@ import (
 
 // A loose route also matches variants of its path that an application may accept, and Respell
 // normalizes them. To clear is to reset a key's failure count. Route.Meet collects the limits that
-// apply to a request, and their keys, in a Met. Doubts returns warnings.
+// apply to a request, and their keys, in a Met. Warnings returns warnings.
 
 func TestLooseRouteMatchesOtherSpellings(t *testing.T) {
 	p := parseFragment(t, `
@@ -174,7 +174,7 @@ func TestLoginGuidePolicies(t *testing.T) {
 	for _, block := range blocks {
 		text, _, _ := strings.Cut(block, "```")
 		p := mustParse(t, text, nil)
-		if notes := p.Doubts(); len(notes) > 0 {
+		if notes := p.Warnings(); len(notes) > 0 {
 			t.Errorf("%s\nhas the warnings %q", text, notes)
 		}
 		for _, l := range p.Limits {

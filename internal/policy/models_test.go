@@ -7,7 +7,7 @@ import (
 	"github.com/noriahq/noria/internal/money"
 )
 
-// Doubts returns a policy's lint warnings.
+// Warnings returns a policy's lint warnings.
 
 // ModelName picks the most specific pattern, is idempotent and does not allocate.
 func TestModelName(t *testing.T) {
@@ -63,7 +63,7 @@ func TestModelMistakes(t *testing.T) {
 		if p, err := Parse("f", []byte(text), nil); err != nil {
 			got = err.Error()
 		} else {
-			got = strings.Join(p.Doubts(), "\n")
+			got = strings.Join(p.Warnings(), "\n")
 		}
 		if !strings.Contains(got, want) {
 			t.Errorf("%s: %q, want %q in it", text, got, want)

@@ -103,7 +103,7 @@ func BenchmarkValidateBans(b *testing.B) {
 				if err != nil {
 					b.Fatal(err)
 				}
-				p.Doubts()
+				p.Warnings()
 			}
 			b.ReportMetric(float64(b.Elapsed().Nanoseconds())/float64(b.N*n), "ns/route")
 		})

@@ -12,7 +12,7 @@ import (
 	"github.com/noriahq/noria/internal/policy/strict"
 )
 
-// Doubts returns a policy's lint warnings.
+// Warnings returns a policy's lint warnings.
 
 const policyPagePath = "../../docs/reference/policy.md"
 
@@ -130,7 +130,7 @@ func TestPolicyPageTables(t *testing.T) {
 func TestPolicyPageExamples(t *testing.T) {
 	var shown [][]string
 	for _, text := range examplesIn(policyPage(t)) {
-		if warnings := mustParse(t, text, nil).Doubts(); len(warnings) > 0 {
+		if warnings := mustParse(t, text, nil).Warnings(); len(warnings) > 0 {
 			t.Errorf("%s\nwarns %q", text, warnings)
 		}
 		root, err := strict.Parse([]byte(text))

@@ -13,7 +13,7 @@ import (
 
 // A scheduler queues requests fairly among tenants. Place returns a request's queue, tenant, weight
 // and priority. Spare is the fraction of a limit that low-priority requests leave unused, and a
-// limit learns its amount from the provider's rate limit headers. Doubts and DoubtTier return
+// limit learns its amount from the provider's rate limit headers. Warnings and DoubtTier return
 // warnings. A Namesake is a token or proxy identity whose ID collides with an API key's.
 
 func TestSchedulerLimitsApplyToItsRoutes(t *testing.T) {
@@ -118,7 +118,7 @@ func TestSchedulerErrorsAndWarnings(t *testing.T) {
 		p, err := Parse("a.yaml", []byte(strings.Replace(valid, c[0], c[1], 1)), nil)
 		got := fmt.Sprint("error: ", err)
 		if err == nil {
-			got = fmt.Sprint("warning: ", p.Doubts())
+			got = fmt.Sprint("warning: ", p.Warnings())
 		}
 		if kind, reason, _ := strings.Cut(c[2], " "); !strings.HasPrefix(got, kind) || !strings.Contains(got, reason) {
 			t.Errorf("%s: got %s, expected %s", c[1], got, c[2])
@@ -133,7 +133,7 @@ func TestFairPolicy(t *testing.T) {
 		t.Fatal(err)
 	}
 	p := mustParse(t, strings.ReplaceAll(string(text), "UPSTREAM", "http://127.0.0.1:1"), nil)
-	if warnings := p.Doubts(); len(warnings) > 0 {
+	if warnings := p.Warnings(); len(warnings) > 0 {
 		t.Errorf("warnings: %q", warnings)
 	}
 	for _, path := range []string{"/openai", "/anthropic", "/gpu"} {

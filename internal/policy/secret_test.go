@@ -59,7 +59,7 @@ func TestUpstreamHeaderErrors(t *testing.T) {
 			"upstreams: [{url: 'http://up', headers: "+headers+"}]}}"), nil)
 		got := fmt.Sprint(err)
 		if err == nil {
-			got = fmt.Sprint(p.Doubts())
+			got = fmt.Sprint(p.Warnings())
 		}
 		if !strings.Contains(got, want) || strings.Contains(got, "sk-live") {
 			t.Errorf("%s: got %s, expected %q and no value", headers, got, want)

@@ -10,7 +10,7 @@ import (
 )
 
 // A limit's count lists the response statuses that it charges for, and clear those that reset the
-// key. Doubts returns a policy's lint warnings.
+// key. Warnings returns a policy's lint warnings.
 
 // The hash depends on the statuses, the ban and lower(), but not on how they are written.
 func TestStatusesAndHash(t *testing.T) {
@@ -64,7 +64,7 @@ func TestStatusMistakes(t *testing.T) {
 		p, err := Parse("a.yaml", []byte("identities: {keys: {}}\nlimits: {a: {"+c[0]+"}}"), nil)
 		got := fmt.Sprint("error: ", err)
 		if err == nil {
-			got = fmt.Sprint("warning: ", p.Doubts())
+			got = fmt.Sprint("warning: ", p.Warnings())
 		}
 		if kind, reason, _ := strings.Cut(c[1], " "); !strings.HasPrefix(got, kind) || !strings.Contains(got, reason) {
 			t.Errorf("%s: got %s, expected %s", c[0], got, c[1])

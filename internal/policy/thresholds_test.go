@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-// Thresholds are the percentages of a quota that trigger an alert. Doubts returns a policy's lint
+// Thresholds are the percentages of a quota that trigger an alert. Warnings returns a policy's lint
 // warnings.
 
 func TestThresholdsAreSorted(t *testing.T) {
@@ -48,7 +48,7 @@ func TestThresholdsWithoutEffect(t *testing.T) {
 		"webhook: {url: 'http://a', secret: {env: A}}":                                 "the webhook is never called",
 		"limits: {a: {limit: quota 9, thresholds: [80%]}}\nroutes: {r: {limits: [a]}}": "only the gateway reports",
 	} {
-		if got := strings.Join(mustParse(t, text, nil).Doubts(), "\n"); !strings.Contains(got, want) {
+		if got := strings.Join(mustParse(t, text, nil).Warnings(), "\n"); !strings.Contains(got, want) {
 			t.Errorf("%s warns %q, want %q", text, got, want)
 		}
 	}

@@ -36,7 +36,7 @@ func TestUpstreamMappings(t *testing.T) {
 	check(r, `reserved "reserved" true 1 Api-Key=a`, `b.example "" false 1`, `b.example-2 "b.example-2" true 2 Authorization=`,
 		"first 1", "shared 101", "second 100")
 	check(p.Routes[1], `c.example "c.example" false 1`, "other 1")
-	if warnings := p.Doubts(); len(warnings) > 0 {
+	if warnings := p.Warnings(); len(warnings) > 0 {
 		t.Error(warnings)
 	}
 	u := r.UpstreamAt(0)
@@ -87,7 +87,7 @@ func TestUpstreamErrorsAndWarnings(t *testing.T) {
 		p, err := Parse("f", []byte(strings.Replace(string(testdata(t, "upstreams.yaml")), c[0], c[1], 1)), nil)
 		got := fmt.Sprint(err)
 		if err == nil {
-			got = fmt.Sprint(p.Doubts())
+			got = fmt.Sprint(p.Warnings())
 		}
 		if !strings.Contains(got, c[2]) || strings.Contains(got, "hunter2") {
 			t.Errorf("%q: got %s", c, got)

@@ -21,7 +21,7 @@ func (s *service) lend(ctx context.Context, m *pb.LendRequest) (*pb.LendResponse
 		return nil, err
 	}
 	loan, err := s.limiter.Lend(ctx, m.GetBorrower(), lease.Renewal{
-		Request: c.req, Serial: m.GetSerial(), Rest: m.GetRest(), Back: m.GetBack(), Lease: time.Duration(m.GetLeaseNs()),
+		Request: c.req, Serial: m.GetSerial(), Kept: m.GetRest(), Returned: m.GetBack(), Lease: time.Duration(m.GetLeaseNs()),
 	})
 	if errors.Is(err, cluster.ErrNotLent) { // UNAVAILABLE would mean that this node is unavailable
 		return nil, status.Error(codes.FailedPrecondition, err.Error())
@@ -30,6 +30,6 @@ func (s *service) lend(ctx context.Context, m *pb.LendRequest) (*pb.LendResponse
 		return nil, err
 	}
 	return &pb.LendResponse{
-		Held: loan.Held, Next: loan.Next, LeaseNs: int64(loan.Lease), Remaining: loan.Level, Node: string(loan.Holder),
+		Held: loan.Leased, Next: loan.SetAside, LeaseNs: int64(loan.Lease), Remaining: loan.Level, Node: string(loan.Holder),
 	}, nil
 }

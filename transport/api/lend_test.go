@@ -33,7 +33,7 @@ func (l *fakeLender) Lend(_ context.Context, borrower string, r lease.Renewal) (
 }
 
 func TestLendPassesAllFields(t *testing.T) {
-	lender := &fakeLender{lease: lease.Loan{Holder: "b", Level: 1, Held: 2, Next: 3, Lease: 4}}
+	lender := &fakeLender{lease: lease.Loan{Holder: "b", Level: 1, Leased: 2, SetAside: 3, Lease: 4}}
 	s := service{limiter: lender, limits: newLimitCache()}
 	got, err := s.lend(t.Context(), &pb.LendRequest{
 		Borrower: "me", Serial: 5, Rest: 6, Back: 7, LeaseNs: 8,
@@ -46,7 +46,7 @@ func TestLendPassesAllFields(t *testing.T) {
 		Request: bucket.Request{
 			Key: "k", Limit: bucket.Limit{Tokens: 100, Per: time.Second, Burst: 200}, Cost: 9, Durability: bucket.Ephemeral,
 		},
-		Serial: 5, Rest: 6, Back: 7, Lease: 8,
+		Serial: 5, Kept: 6, Returned: 7, Lease: 8,
 	}
 	if lender.borrower != "me" || lender.received != want {
 		t.Errorf("Lend was called by %q for %+v, want me and %+v", lender.borrower, lender.received, want)

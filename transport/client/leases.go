@@ -223,8 +223,8 @@ func (l *leases) Holds(ring.Partition) bool { return false }
 func (l *leases) NextSerial() uint64 { return l.serial.Add(1) }
 
 // Lend implements lease.Holders. Nodes relay r statelessly and the holder ignores duplicate
-// serials, so it can be retried at any node. r.Rest is the unspent tokens that the client keeps,
-// and r.Back those that it returns.
+// serials, so it can be retried at any node. r.Kept is the unspent tokens that the client keeps,
+// and r.Returned those that it returns.
 func (l *leases) Lend(ctx context.Context, r lease.Renewal) (lease.Loan, error) {
 	if int64(l.Now()) < l.pausedUntil.Load() {
 		return lease.Loan{}, errLeasesUnsupported
@@ -232,7 +232,7 @@ func (l *leases) Lend(ctx context.Context, r lease.Renewal) (lease.Loan, error) 
 	ctx, cancel := context.WithTimeout(ctx, lendTimeout)
 	defer cancel()
 	resp, err := l.client.send(ctx, &call{bytes: checkBytes + lendBytes + len(r.Request.Key), idempotent: true, lend: &pb.LendRequest{
-		Borrower: l.name, Check: checkOf(&r.Request), Serial: r.Serial, Rest: r.Rest, Back: r.Back, LeaseNs: int64(r.Lease),
+		Borrower: l.name, Check: checkOf(&r.Request), Serial: r.Serial, Rest: r.Kept, Back: r.Returned, LeaseNs: int64(r.Lease),
 	}})
 	// The node does not lend to clients, or not under this limit.
 	if code := status.Code(err); code == codes.Unimplemented || code == codes.InvalidArgument {
@@ -247,7 +247,7 @@ func (l *leases) Lend(ctx context.Context, r lease.Renewal) (lease.Loan, error) 
 			errLeasesUnsupported, grant.GetHeld(), grant.GetLeaseNs())
 	}
 	return lease.Loan{
-		Holder: ring.Member(grant.GetNode()), Level: grant.GetRemaining(), Held: grant.GetHeld(), Next: grant.GetNext(),
+		Holder: ring.Member(grant.GetNode()), Level: grant.GetRemaining(), Leased: grant.GetHeld(), SetAside: grant.GetNext(),
 		Lease: time.Duration(grant.GetLeaseNs()),
 	}, nil
 }

@@ -34,10 +34,10 @@ func partitionsTable() []Metric {
 			}),
 		intGauge("noria_partitions_without_replica",
 			"Partitions held by the node whose heir has no complete replica yet; 0 if there is no other holder.", func(m *Moment) int {
-				return m.Stats.Partitions.Exposed
+				return m.Stats.Partitions.Unreplicated
 			}),
 		intGauge("noria_partitions_replicated", "Partitions that the node replicates for other holders.",
-			func(m *Moment) int { return m.Stats.Partitions.Copies }),
+			func(m *Moment) int { return m.Stats.Partitions.Replicas }),
 		intGauge("noria_partition_term_max",
 			"Highest term among the node's partitions. It rises when a holder changes.", func(m *Moment) uint64 {
 				return uint64(m.Stats.Partitions.Term)
@@ -184,7 +184,7 @@ func peersTable() []Metric {
 			func(m *Moment) int { return m.Peers.MaxQueue }),
 		histograms("noria_peer_round_trip_seconds",
 			"Time from sending a request batch to the peer until its last response.", labels, func(m *Moment, put putHistogram) {
-				each(m, func(l *peer.LinkStats, stream string) { put(l.Trips, string(l.ID), stream) })
+				each(m, func(l *peer.LinkStats, stream string) { put(l.RoundTrips, string(l.ID), stream) })
 			}),
 		histograms("noria_peer_batch_asks", "Requests per message sent to the peer.", labels, func(m *Moment, put putHistogram) {
 			each(m, func(l *peer.LinkStats, stream string) { put(l.Batches, string(l.ID), stream) })
@@ -192,7 +192,7 @@ func peersTable() []Metric {
 		counters("noria_peer_asks_total",
 			"Requests to all peers, by result: sent, failed, full (queue full), expired (timed out), or late (response after the timeout). A request can have several results.",
 			[]string{"result"}, func(m *Moment, put put) {
-				put(float64(m.Peers.Asks), "sent")
+				put(float64(m.Peers.Requests), "sent")
 				put(float64(m.Peers.Failed), "failed")
 				put(float64(m.Peers.Full), "full")
 				put(float64(m.Peers.Expired), "expired")
@@ -203,7 +203,7 @@ func peersTable() []Metric {
 		intGauge("noria_peer_streams", "Open inbound peer streams.", func(m *Moment) int { return m.Peers.Streams }),
 		intCounter("noria_peer_refused_total", "Peer connections and streams rejected.", func(m *Moment) uint64 { return m.Peers.Refused }),
 		intCounter("noria_peer_asks_answered_total", "Peer requests served by the node.",
-			func(m *Moment) uint64 { return m.Peers.AsksAnswered }),
+			func(m *Moment) uint64 { return m.Peers.RequestsServed }),
 		intCounter("noria_peer_asks_invalid_total", "Peer requests that could not be decoded.",
 			func(m *Moment) uint64 { return m.Peers.Invalid }),
 	}

@@ -38,7 +38,7 @@ func fullSnapshot() *metrics.Moment {
 			Members: []cluster.MemberStatus{{ID: "a", Role: cluster.RoleHolder}}, State: &cluster.StateStatus{},
 		},
 		Stats:     cluster.Stats{Ring: 16384, Gossip: gossip.Health{Score: 1}, MaxKeys: 10, MaxReservations: 10},
-		Peers:     peer.Stats{MaxQueue: 5, Peers: []peer.LinkStats{{ID: "b", State: "open", Trips: sizes, Batches: sizes}}},
+		Peers:     peer.Stats{MaxQueue: 5, Peers: []peer.LinkStats{{ID: "b", State: "open", RoundTrips: sizes, Batches: sizes}}},
 		Decisions: metrics.NewDecisions("a"),
 		Gateway:   &figures.Gateway{},
 		Tokens: []figures.Tokens{

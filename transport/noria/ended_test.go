@@ -20,7 +20,7 @@ func TestServiceSurvivesNodePanic(t *testing.T) {
 	testtier.Realtime(t)
 	a, log := start(t, noria.Config{Name: "a"}), new(logBuffer)
 	c := noria.Config{Name: "b", Listen: "127.0.0.1:0", Join: []string{a.Addr()}, Logger: slog.New(slog.NewTextHandler(log, nil))}
-	c.Node.Trace = func(context.Context, cluster.Hop) func(protocol.AnswerStatus, error) { panic("planted") }
+	c.Node.Trace = func(context.Context, cluster.Hop) func(protocol.ResponseStatus, error) { panic("planted") }
 	b, err := noria.Start(context.WithoutCancel(t.Context()), c)
 	if err != nil {
 		t.Fatal(err)

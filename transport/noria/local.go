@@ -146,7 +146,7 @@ func (l *localLimiter) settle(all []bucket.Settlement, settled []bucket.Settled)
 }
 
 func (l *localLimiter) refund(r bucket.Request) (bucket.Decision, error) {
-	_, d, err := l.store().Give(l.now(), partitionOf(r.Key), &r)
+	_, d, err := l.store().Credit(l.now(), partitionOf(r.Key), &r)
 	d.Degraded, d.Source = true, bucket.FromDegraded
 	return d, err
 }

@@ -74,8 +74,8 @@ func TestMount(t *testing.T) {
 		if _, at := f.Node().Addrs(); at != l.Addr().String() {
 			t.Errorf("advertised %s, want the service's own %s", at, l.Addr())
 		}
-		if s := f.PeerStats(); s.AsksAnswered == 0 || s.Refused > 0 {
-			t.Errorf("the node served %d requests of peers and rejected %d", s.AsksAnswered, s.Refused)
+		if s := f.PeerStats(); s.RequestsServed == 0 || s.Refused > 0 {
+			t.Errorf("the node served %d requests of peers and rejected %d", s.RequestsServed, s.Refused)
 		}
 	}
 

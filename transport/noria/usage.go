@@ -134,8 +134,8 @@ func (a *activeRule) currentLimit(ctx context.Context, key string) (bucket.Limit
 	if a.Tier == nil || node == nil {
 		return a.limit, nil
 	}
-	lookup := &cluster.Lookup{Patterns: []store.Pattern{{Prefix: Key(a.Name, key)}}, Most: 2} // the second counts failed credentials
-	all, err := node.Look(ctx, func(ring.Member) *cluster.Lookup { return lookup })
+	lookup := &cluster.Lookup{Patterns: []store.Pattern{{Prefix: Key(a.Name, key)}}, MaxKeys: 2} // the second counts failed credentials
+	all, err := node.Lookup(ctx, func(ring.Member) *cluster.Lookup { return lookup })
 	for _, f := range all {
 		err = errors.Join(err, f.Err)
 		for _, matches := range f.Matches {

@@ -13,8 +13,8 @@ import (
 	"github.com/noriahq/noria/cluster/clock"
 )
 
-// The alarm is the one timer that expires all peer requests (Asks). Its clock skips stalls of this
-// process, so that they are not blamed on the peer. OpTell is a control message.
+// The alarm is the one timer that expires all peer requests. Its clock skips stalls of this
+// process, so that they are not blamed on the peer. OpCoreMessage is a control message.
 
 // skipClock returns an offset; adding to it simulates a stall at node a. Call it before the clock is read.
 func (f *testPair) skipClock() (ahead *atomic.Int64) {
@@ -40,13 +40,13 @@ func TestLocalStallIsNotPeerSilence(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				f, _ := newSlowPair(t, c.takes)
 				ahead := f.skipClock()
-				if a := sendControl(f.peer, time.Second); a.Err != nil {
-					t.Fatalf("control message: %v", a.Err)
+				if req := sendControl(f.peer, time.Second); req.Err != nil {
+					t.Fatalf("control message: %v", req.Err)
 				}
 				time.AfterFunc(checkInterval/2, func() { ahead.Add(int64(c.stall)) })
 				took, err := f.forward(extendableRequest())
 				if !errors.Is(err, c.want) || took > slowWait+2*tick {
-					t.Errorf("Ask = %v after %v without the stall, want %v", err, took, c.want)
+					t.Errorf("Send = %v after %v without the stall, want %v", err, took, c.want)
 				}
 			})
 		})
@@ -58,22 +58,22 @@ func TestStallBeforeAlarm(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, _ := newSlowPair(t, 0)
 		ahead := f.skipClock()
-		if a := sendControl(f.peer, time.Second); a.Err != nil {
-			t.Fatalf("control message: %v", a.Err)
+		if req := sendControl(f.peer, time.Second); req.Err != nil {
+			t.Fatalf("control message: %v", req.Err)
 		}
 		f.host.freeze()
 		if took, err := f.forward(extendableRequest()); !errors.Is(err, protocol.ErrPeerSilent) || took < slowWait {
-			t.Fatalf("Ask of a frozen peer: %v after %v, want ErrPeerSilent after %v", err, took, slowWait)
+			t.Fatalf("Send of a frozen peer: %v after %v, want ErrPeerSilent after %v", err, took, slowWait)
 		}
-		waits := protocol.NewAsk() // keeps the alarm running
-		waits.Op, waits.Wait = protocol.OpTell, time.Hour
-		f.peer.Ask(waits)
+		waits := protocol.NewRequest() // keeps the alarm running
+		waits.Op, waits.Wait = protocol.OpCoreMessage, time.Hour
+		f.peer.Send(waits)
 		time.Sleep(2*probeInterval + checkInterval/2)
 		ahead.Add(int64(longStall))
 		for _, probe := range []string{"the first", "the next"} {
 			if took, err := f.forward(extendableRequest()); !errors.Is(err, protocol.ErrPeerSilent) ||
 				took < slowWait || took > slowWait+checkInterval+tick {
-				t.Errorf("%s Ask after a stall: %v after %v, want ErrPeerSilent after %v", probe, err, took, slowWait)
+				t.Errorf("%s Send after a stall: %v after %v, want ErrPeerSilent after %v", probe, err, took, slowWait)
 			}
 			time.Sleep(2 * probeInterval)
 		}
@@ -88,23 +88,23 @@ func TestStallExtensionIsBounded(t *testing.T) {
 				f, heartbeat := newSlowPair(t, time.Minute)
 				ahead := f.skipClock()
 				heartbeat(talks, func() {})
-				a := extendableRequest()
+				req := extendableRequest()
 				if talks == 0 {
-					a.Wait = slowMaxWait - 1
+					req.Wait = slowMaxWait - 1
 				}
 				began := f.a.alarm.time()
-				f.peer.Ask(a)
+				f.peer.Send(req)
 				for done := false; !done; {
 					select {
-					case <-a.Finished():
+					case <-req.Finished():
 						done = true
 					case <-time.After(checkInterval / 2):
 						ahead.Add(int64(stall))
 					}
 				}
 				took, most := f.a.alarm.time()-began, slowMaxWait+maxStallExtension
-				if !errors.Is(a.Err, protocol.ErrPeerSilent) || took < most || took > most+3*(stall+checkInterval) {
-					t.Errorf("Ask: %v after %v of real time, want ErrPeerSilent after %v", a.Err, took, most)
+				if !errors.Is(req.Err, protocol.ErrPeerSilent) || took < most || took > most+3*(stall+checkInterval) {
+					t.Errorf("Send: %v after %v of real time, want ErrPeerSilent after %v", req.Err, took, most)
 				}
 			})
 		})
@@ -119,17 +119,17 @@ func TestStallDoesNotShortenRTT(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				f, _ := newSlowPair(t, checkInterval/2)
 				ahead := f.skipClock()
-				if a := sendControl(f.peer, slowWait); a.Err != nil { // keeps the alarm running
-					t.Fatalf("control message: %v", a.Err)
+				if req := sendControl(f.peer, slowWait); req.Err != nil { // keeps the alarm running
+					t.Fatalf("control message: %v", req.Err)
 				}
 				time.Sleep(at)
 				ahead.Add(int64(longStall))
 				if took, err := f.forward(extendableRequest()); err != nil || took != checkInterval/2 {
-					t.Fatalf("Ask: %v after %v, want a response after %v", err, took, checkInterval/2)
+					t.Fatalf("Send: %v after %v, want a response after %v", err, took, checkInterval/2)
 				}
 				before := f.a.count.batches.Load()
 				for range 2 {
-					f.peer.Ask(extendableRequest())
+					f.peer.Send(extendableRequest())
 					synctest.Wait()
 				}
 				if got := f.a.count.batches.Load() - before; got != 2 {
@@ -225,7 +225,7 @@ func TestStallWhileQueuing(t *testing.T) {
 			synctest.Wait()
 			stallAfter.Store(reads.Load() + readsBeforeStall)
 			if _, err := f.forward(extendableRequest()); err != nil {
-				t.Errorf("Ask with a stall after %d clock reads: %v", readsBeforeStall, err)
+				t.Errorf("Send with a stall after %d clock reads: %v", readsBeforeStall, err)
 			}
 		})
 	}

@@ -109,10 +109,10 @@ func TestMutualTLS(t *testing.T) {
 	forward := func(tr *Transport, id ring.Member, addr string) error {
 		p := tr.Peer(id, addr)
 		defer p.Close()
-		a := newRequest("k", 10*time.Second)
-		p.Ask(a)
-		<-a.Finished()
-		return a.Err
+		req := newRequest("k", 10*time.Second)
+		p.Send(req)
+		<-req.Finished()
+		return req.Err
 	}
 	for name, c := range map[string]struct {
 		by                func() (Config, *logBuffer)
@@ -150,7 +150,7 @@ func TestMutualTLS(t *testing.T) {
 				c.wantInbound != "" && (!errors.Is(err, protocol.ErrPeerRefused) || !strings.Contains(err.Error(), c.wantInbound)) {
 				t.Errorf("inbound: %v, want %q", err, c.wantInbound)
 			}
-			if _, err := tr.Greet(t.Context(), goodAddr); (err == nil) != c.greeted {
+			if _, err := tr.Handshake(t.Context(), goodAddr); (err == nil) != c.greeted {
 				t.Errorf("Greet: %v", err)
 			}
 			if _, err := tr.Keys(t.Context(), "b", goodAddr, &peerpb.KeysRequest{}); (err == nil) != c.greeted {

@@ -19,33 +19,33 @@ import (
 	"github.com/noriahq/noria/transport/peerpb"
 )
 
-// These benchmarks measure the round trip of a peer request (Ask) and its response (Answer).
+// These benchmarks measure the round trip of a peer request and its response.
 
 // benchHandler allows everything.
 type benchHandler struct{}
 
 func (benchHandler) Hello(protocol.Hello) error { return nil }
 
-func (benchHandler) Answer(_ ring.Member, asks []protocol.Ask) {
-	for i := range asks {
-		asks[i].Answer = protocol.Answer{Holder: "b", Term: 3, Epoch: asks[i].Epoch}
-		for j := range asks[i].Checks {
-			asks[i].Checks[j].Decision = bucket.Decision{Allowed: true, Remaining: 99, ResetAfter: 10 * time.Millisecond}
+func (benchHandler) Handle(_ ring.Member, reqs []protocol.Request) {
+	for i := range reqs {
+		reqs[i].Response = protocol.Response{Holder: "b", Term: 3, Epoch: reqs[i].Epoch}
+		for j := range reqs[i].Checks {
+			reqs[i].Checks[j].Decision = bucket.Decision{Allowed: true, Remaining: 99, ResetAfter: 10 * time.Millisecond}
 		}
 	}
 }
 
-func benchRequest(i int) *protocol.Ask {
-	a := protocol.NewAsk()
-	a.Epoch, a.Wait = 0x1234567890abcdef, time.Second
-	a.Checks = []protocol.Check{{
+func benchRequest(i int) *protocol.Request {
+	req := protocol.NewRequest()
+	req.Epoch, req.Wait = 0x1234567890abcdef, time.Second
+	req.Checks = []protocol.Check{{
 		Partition: 4711, Term: 3,
 		Request: bucket.Request{
 			Key: fmt.Sprintf("tenant/user:%06d", i), Cost: 1,
 			Limit: bucket.Limit{Tokens: 100, Per: time.Second, Burst: 200},
 		},
 	}}
-	return a
+	return req
 }
 
 func tcpPeer(b *testing.B) (protocol.Peer, *Transport) {
@@ -66,11 +66,11 @@ func tcpPeer(b *testing.B) (protocol.Peer, *Transport) {
 	return ts[0].Peer("b", addrs[1]), ts[0]
 }
 
-func forwardAndWait(b *testing.B, p protocol.Peer, a *protocol.Ask) {
-	p.Ask(a)
-	<-a.Finished()
-	if a.Err != nil {
-		b.Fatal(a.Err)
+func forwardAndWait(b *testing.B, p protocol.Peer, req *protocol.Request) {
+	p.Send(req)
+	<-req.Finished()
+	if req.Err != nil {
+		b.Fatal(req.Err)
 	}
 }
 
@@ -103,11 +103,11 @@ func BenchmarkPeer(b *testing.B) {
 			forwardAndWait(b, p, benchRequest(0))
 			before := t.Stats()
 			runCallers(b, n, func(i int) func() {
-				a := benchRequest(i)
-				return func() { forwardAndWait(b, p, a) }
+				req := benchRequest(i)
+				return func() { forwardAndWait(b, p, req) }
 			})
 			s := t.Stats()
-			b.ReportMetric(float64(s.Asks-before.Asks)/float64(s.Batches-before.Batches), "asks/batch")
+			b.ReportMetric(float64(s.Requests-before.Requests)/float64(s.Batches-before.Batches), "asks/batch")
 		})
 	}
 }
@@ -188,16 +188,16 @@ func BenchmarkCodec(b *testing.B) {
 	b.Run("hand", func(b *testing.B) {
 		b.ReportAllocs()
 		r := responder{me: &identity{self: protocol.Hello{ID: "b"}, handler: benchHandler{}}}
-		var asks []*protocol.Ask
+		var reqs []*protocol.Request
 		for i := range 64 {
-			asks = append(asks, benchRequest(i))
+			reqs = append(reqs, benchRequest(i))
 		}
 		var in, out []byte
 		var f frame
 		for b.Loop() {
 			in = appendSeq(in[:0], 1)
-			for _, a := range asks {
-				in = appendRequest(in, a, a.Wait)
+			for _, req := range reqs {
+				in = appendRequest(in, req, req.Wait)
 			}
 			r.next = 1
 			if err := r.handle(in); err != nil {
@@ -207,8 +207,8 @@ func BenchmarkCodec(b *testing.B) {
 			if err := f.split(out); err != nil {
 				b.Fatal(err)
 			}
-			for i, a := range asks {
-				if err := decodeResponse(f.responses[i], a, "b"); err != nil {
+			for i, req := range reqs {
+				if err := decodeResponse(f.responses[i], req, "b"); err != nil {
 					b.Fatal(err)
 				}
 			}

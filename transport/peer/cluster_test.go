@@ -213,7 +213,7 @@ func TestSyncChecksPassThoseOfFailedHeir(t *testing.T) {
 		n, byHeir := c.Node("a"), map[string]bucket.Request{}
 		for i := 0; len(byHeir) < 2; i++ {
 			key := c.KeyAt("b", fmt.Sprint("budget", i))
-			place, _ := n.Where(key)
+			place, _ := n.Locate(key)
 			byHeir[string(place.Heir)] = bucket.Request{Key: key, Limit: bucket.Limit{Burst: 100}, Cost: 1, Durability: bucket.Sync}
 		}
 		c.Freeze("c")

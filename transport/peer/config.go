@@ -122,7 +122,7 @@ func (c Config) withDefaults() Config {
 func (c Config) check() error {
 	switch {
 	case c.MaxQueue < 1:
-		return fmt.Errorf("MaxQueue is %d asks: expected at least 1", c.MaxQueue)
+		return fmt.Errorf("MaxQueue is %d requests: expected at least 1", c.MaxQueue)
 	case c.MaxTold < 1:
 		return fmt.Errorf("MaxTold is %d bytes: expected at least 1", c.MaxTold)
 	case c.MaxBatch < protocol.MaxChecks || c.MaxBatch > maxItems:

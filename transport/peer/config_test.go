@@ -11,7 +11,7 @@ import (
 
 func TestBadConfig(t *testing.T) {
 	for want, c := range map[string]Config{
-		"MaxQueue is -1 asks: expected at least 1":         {MaxQueue: -1},
+		"MaxQueue is -1 requests: expected at least 1":     {MaxQueue: -1},
 		"MaxBatch is 999 checks: expected 1000 to 4096":    {MaxBatch: 999},
 		"MaxBatch is 4097 checks: expected 1000 to 4096":   {MaxBatch: 4097},
 		"ConnectTimeout is -1ns: expected more than 0":     {ConnectTimeout: -1},

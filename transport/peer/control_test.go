@@ -16,19 +16,19 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// A control message is a peer request (Ask) with an opaque Body instead of checks. It uses a
-// separate stream (lane), marked Tells in LinkStats. Config.MaxTold bounds its queue in bytes.
+// A control message is a peer request with an opaque Body instead of checks. It uses a
+// separate stream (lane), marked IsControl in LinkStats. Config.MaxTold bounds its queue in bytes.
 
-func newControl(body []byte, wait time.Duration) *protocol.Ask {
-	a := protocol.NewAsk()
-	a.Op, a.Body, a.Wait = protocol.OpTell, body, wait
-	return a
+func newControl(body []byte, wait time.Duration) *protocol.Request {
+	req := protocol.NewRequest()
+	req.Op, req.Body, req.Wait = protocol.OpCoreMessage, body, wait
+	return req
 }
 
-// echo returns the Body of each control message (OpTell).
-var echo = handler{respond: func(_ ring.Member, asks []protocol.Ask) {
-	for i := range asks {
-		asks[i].Answer.Body = bytes.Clone(asks[i].Body)
+// echo returns the Body of each control message (OpCoreMessage).
+var echo = handler{respond: func(_ ring.Member, reqs []protocol.Request) {
+	for i := range reqs {
+		reqs[i].Response.Body = bytes.Clone(reqs[i].Body)
 	}
 }}
 
@@ -39,25 +39,25 @@ func bodyOf(seed, n int) []byte { return bytes.Repeat(fmt.Appendf(nil, "%d,", se
 func TestControlMessagesRoundTrip(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newTestPair(t, Config{}, echo)
-		var sent []*protocol.Ask
+		var sent []*protocol.Request
 		for _, n := range []int{1, 127, 128, 5000, protocol.MaxBody, protocol.MaxBody, protocol.MaxBody, protocol.MaxBody, protocol.MaxBody, 7} {
 			sent = append(sent, newControl(bodyOf(len(sent), n), time.Second))
 		}
 		for range 3 {
-			for _, a := range sent {
-				f.peer.Ask(a)
+			for _, req := range sent {
+				f.peer.Send(req)
 			}
-			for i, a := range sent {
-				<-a.Finished()
-				if a.Err != nil {
-					t.Fatalf("control message %d: %v", i, a.Err)
+			for i, req := range sent {
+				<-req.Finished()
+				if req.Err != nil {
+					t.Fatalf("control message %d: %v", i, req.Err)
 				}
 			}
 		}
-		for i, a := range sent {
-			if want := bodyOf(i, len(a.Body)); !bytes.Equal(a.Answer.Body, want) || a.Answer.Holder != "b" {
+		for i, req := range sent {
+			if want := bodyOf(i, len(req.Body)); !bytes.Equal(req.Response.Body, want) || req.Response.Holder != "b" {
 				t.Errorf("control message %d: %s responds with %d bytes, want b with the %d that it received",
-					i, a.Answer.Holder, len(a.Answer.Body), len(want))
+					i, req.Response.Holder, len(req.Response.Body), len(want))
 			}
 		}
 	})
@@ -65,13 +65,13 @@ func TestControlMessagesRoundTrip(t *testing.T) {
 
 func TestInvalidResponseBodyKeepsStreamOpen(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := newTestPair(t, Config{}, handler{respond: func(_ ring.Member, asks []protocol.Ask) {
-			asks[0].Answer.Body = make([]byte, protocol.MaxBody+1)
+		f := newTestPair(t, Config{}, handler{respond: func(_ ring.Member, reqs []protocol.Request) {
+			reqs[0].Response.Body = make([]byte, protocol.MaxBody+1)
 		}})
-		for what, a := range map[string]*protocol.Ask{"check": newRequest("k", time.Second), "tell": newControl([]byte("b"), time.Second)} {
-			_, err := f.forward(a)
-			if err != nil || a.Answer.Status != protocol.Invalid || a.Answer.Reason == "" || a.Answer.Body != nil {
-				t.Errorf("%s: %v, %+v, want Invalid with a reason", what, err, a.Answer)
+		for what, req := range map[string]*protocol.Request{"check": newRequest("k", time.Second), "tell": newControl([]byte("b"), time.Second)} {
+			_, err := f.forward(req)
+			if err != nil || req.Response.Status != protocol.Invalid || req.Response.Reason == "" || req.Response.Body != nil {
+				t.Errorf("%s: %v, %+v, want Invalid with a reason", what, err, req.Response)
 			}
 		}
 		if s := f.a.Stats(); s.Opened != 2 {
@@ -83,15 +83,15 @@ func TestInvalidResponseBodyKeepsStreamOpen(t *testing.T) {
 func TestChecksBypassBlockedControlQueue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		stuck := make(chan struct{})
-		f := newTestPair(t, Config{MaxTold: 4 << 20}, handler{respond: func(_ ring.Member, asks []protocol.Ask) {
-			if asks[0].Op == protocol.OpTell {
+		f := newTestPair(t, Config{MaxTold: 4 << 20}, handler{respond: func(_ ring.Member, reqs []protocol.Request) {
+			if reqs[0].Op == protocol.OpCoreMessage {
 				<-stuck
 			}
 		}})
-		sent := make([]*protocol.Ask, 40)
+		sent := make([]*protocol.Request, 40)
 		for i := range sent {
 			sent[i] = newControl(bodyOf(i, protocol.MaxBody), time.Second)
-			f.peer.Ask(sent[i])
+			f.peer.Send(sent[i])
 		}
 		synctest.Wait()
 		if took, err := f.forward(newRequest("k", time.Second)); err != nil || took > 0 {
@@ -99,33 +99,33 @@ func TestChecksBypassBlockedControlQueue(t *testing.T) {
 		}
 		close(stuck)
 		busy := 0
-		for _, a := range sent {
-			<-a.Finished()
+		for _, req := range sent {
+			<-req.Finished()
 			switch {
-			case errors.Is(a.Err, protocol.ErrPeerBusy):
+			case errors.Is(req.Err, protocol.ErrPeerBusy):
 				busy++
-			case a.Err != nil:
-				t.Errorf("control message: %v", a.Err)
+			case req.Err != nil:
+				t.Errorf("control message: %v", req.Err)
 			}
 		}
 		if busy == 0 || busy > 40-15 { // with its overhead, a body takes a little more than a sixteenth of the queue
 			t.Errorf("%d of 40 control messages found the queue full, want those beyond 4 MiB and what was sent", busy)
 		}
 		want := []LinkStats{
-			{ID: "b", Addr: "b", State: "open"}, {ID: "b", Addr: "b", Lane: protocol.LaneHeartbeats, Tells: true, State: "open"},
+			{ID: "b", Addr: "b", State: "open"}, {ID: "b", Addr: "b", Lane: protocol.LaneHeartbeats, IsControl: true, State: "open"},
 		}
 		stats := f.a.Stats()
-		if diff := cmp.Diff(stats.Peers, want, cmpopts.IgnoreFields(LinkStats{}, "Trips", "Batches")); diff != "" {
+		if diff := cmp.Diff(stats.Peers, want, cmpopts.IgnoreFields(LinkStats{}, "RoundTrips", "Batches")); diff != "" {
 			t.Errorf("links (-got +want):\n%s", diff)
 		}
 		var batches, trips uint64
 		var asks float64
 		for _, l := range stats.Peers {
-			batches, trips, asks = batches+l.Batches.Count(), trips+l.Trips.Count(), asks+l.Batches.Sum
+			batches, trips, asks = batches+l.Batches.Count(), trips+l.RoundTrips.Count(), asks+l.Batches.Sum
 		}
-		if batches != stats.Batches || trips != batches || asks != float64(stats.Asks) {
+		if batches != stats.Batches || trips != batches || asks != float64(stats.Requests) {
 			t.Errorf("links count %d batches with %v requests and %d round trips, want %d, %d and as many",
-				batches, asks, trips, stats.Batches, stats.Asks)
+				batches, asks, trips, stats.Batches, stats.Requests)
 		}
 		if stats.Full != uint64(busy) || stats.MaxQueue == 0 {
 			t.Errorf("%d requests found a full queue by Stats, and %d by their errors", stats.Full, busy)
@@ -152,8 +152,8 @@ func TestControlMessagesFailLikeChecks(t *testing.T) {
 			for range 8 {
 				running.Go(func() {
 					for range 3 {
-						a := newControl(bodyOf(1, protocol.MaxBody), 100*time.Millisecond)
-						if took, err := f.forward(a); err != nil && (!errors.Is(err, c.want) || took > 110*time.Millisecond) {
+						req := newControl(bodyOf(1, protocol.MaxBody), 100*time.Millisecond)
+						if took, err := f.forward(req); err != nil && (!errors.Is(err, c.want) || took > 110*time.Millisecond) {
 							t.Errorf("%s: control message ended after %v with %v, want %v", name, took, err, c.want)
 						}
 					}
@@ -161,8 +161,8 @@ func TestControlMessagesFailLikeChecks(t *testing.T) {
 			}
 			c.do(f)
 			running.Wait()
-			a := newControl([]byte("b"), 100*time.Millisecond)
-			if _, err := f.forward(a); !errors.Is(err, c.want) {
+			request := newControl([]byte("b"), 100*time.Millisecond)
+			if _, err := f.forward(request); !errors.Is(err, c.want) {
 				t.Errorf("%s: control message ended with %v, want %v", name, err, c.want)
 			}
 		})

@@ -31,7 +31,7 @@ func TestCostStreams(t *testing.T) {
 	open := func(n int) {
 		for range n {
 			req := newRequest("k", 10*time.Second)
-			a.Peer("b", addr).Ask(req)
+			a.Peer("b", addr).Send(req)
 			<-req.Finished()
 			if req.Err != nil {
 				t.Fatal(req.Err)
@@ -42,9 +42,9 @@ func TestCostStreams(t *testing.T) {
 	before := liveBytes()
 	open(many)
 	got := float64(liveBytes()-before) / many
-	// Each holder adds cost.Each stream ends to a gateway. Resident memory is twice the live memory,
+	// Each holder adds cost.StreamsPerLink stream ends to a gateway. Resident memory is twice the live memory,
 	// so that of one end equals the live memory of both.
-	want := (cost.Fleet{Holders: 2}.GatewayMemory() - cost.Fleet{Holders: 1}.GatewayMemory()) / cost.Each
+	want := (cost.Fleet{Holders: 2}.GatewayMemory() - cost.Fleet{Holders: 1}.GatewayMemory()) / cost.StreamsPerLink
 	t.Logf("a stream takes %.0f bytes at both ends, the model says %.0f", got, want)
 	if err := cost.Near("memory of a stream", got, want); err != nil {
 		t.Error(err)

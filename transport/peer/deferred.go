@@ -25,14 +25,14 @@ const (
 
 // A deferredBatch has the requests of one frame that the handler has deferred.
 type deferredBatch struct {
-	first uint64 // the frame's sequence number
-	asks  []protocol.DeferredAsk
-	seqs  []uint64 // of asks
-	next  func(context.Context) []protocol.DeferredAsk
+	first    uint64 // the frame's sequence number
+	requests []protocol.DeferredRequest
+	seqs     []uint64 // of requests
+	next     func(context.Context) []protocol.DeferredRequest
 }
 
-func (b *deferredBatch) seq(a protocol.DeferredAsk) uint64 {
-	i, _ := slices.BinarySearchFunc(b.asks, a, func(x, y protocol.DeferredAsk) int { return cmp.Compare(x.Index, y.Index) })
+func (b *deferredBatch) seq(a protocol.DeferredRequest) uint64 {
+	i, _ := slices.BinarySearchFunc(b.requests, a, func(x, y protocol.DeferredRequest) int { return cmp.Compare(x.Index, y.Index) })
 	return b.seqs[i]
 }
 
@@ -67,8 +67,8 @@ func (w *responseWriter) send(frame []byte) error {
 // sendLater sends b's responses in the background if there is room, and otherwise waits for them.
 func (w *responseWriter) sendLater(b deferredBatch) error {
 	var checks int64
-	for _, a := range b.asks {
-		checks += int64(len(a.Ask.Checks))
+	for _, a := range b.requests {
+		checks += int64(len(a.Request.Checks))
 	}
 	if w.t.deferredChecks.Add(checks) > maxDeferredChecks {
 		w.t.deferredChecks.Add(-checks)
@@ -90,7 +90,7 @@ func (w *responseWriter) sendDeferred(b *deferredBatch) error {
 			seq := b.seq(done[0])
 			out = appendSeq(out[:0], seq)
 			for ; len(done) > 0 && b.seq(done[0]) == seq && len(out) <= batchBytes; seq, done = seq+1, done[1:] {
-				out = appendResponse(out, done[0].Ask, w.me.self.ID)
+				out = appendResponse(out, done[0].Request, w.me.self.ID)
 			}
 			if err := w.send(w.t.alarm.starvation.pad(out)); err != nil {
 				return err

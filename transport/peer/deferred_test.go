@@ -22,21 +22,21 @@ import (
 // request's cost.
 type deferrer struct{ allowAll }
 
-func (d deferrer) AnswerOrDefer(from ring.Member, asks []protocol.Ask) ([]protocol.DeferredAsk, func(context.Context) []protocol.DeferredAsk) {
-	d.Answer(from, asks)
-	var all []protocol.DeferredAsk
-	bySecond := map[int][]protocol.DeferredAsk{}
-	for i, a := range asks {
-		a.Checks[0].Decision.Remaining = a.Checks[0].Request.Cost
-		if text, ok := strings.CutPrefix(a.Checks[0].Request.Key, "wait "); ok {
-			a.Checks = slices.Clone(a.Checks)
+func (d deferrer) HandleOrDefer(from ring.Member, reqs []protocol.Request) ([]protocol.DeferredRequest, func(context.Context) []protocol.DeferredRequest) {
+	d.Handle(from, reqs)
+	var all []protocol.DeferredRequest
+	bySecond := map[int][]protocol.DeferredRequest{}
+	for i, req := range reqs {
+		req.Checks[0].Decision.Remaining = req.Checks[0].Request.Cost
+		if text, ok := strings.CutPrefix(req.Checks[0].Request.Key, "wait "); ok {
+			req.Checks = slices.Clone(req.Checks)
 			second, _ := strconv.Atoi(text)
-			all = append(all, protocol.DeferredAsk{Index: i, Ask: &a})
+			all = append(all, protocol.DeferredRequest{Index: i, Request: &req})
 			bySecond[second] = append(bySecond[second], all[len(all)-1])
 		}
 	}
 	second := 0
-	return all, func(ctx context.Context) (done []protocol.DeferredAsk) {
+	return all, func(ctx context.Context) (done []protocol.DeferredRequest) {
 		for len(bySecond) > 0 && done == nil {
 			select {
 			case <-time.After(time.Second):
@@ -52,13 +52,13 @@ func (d deferrer) AnswerOrDefer(from ring.Member, asks []protocol.Ask) ([]protoc
 }
 
 // sendKey sends a sync request with some checks of key, in its own batch if possible.
-func (f *testPair) sendKey(key string, checks int) *protocol.Ask {
-	a := extendableRequest()
-	a.Patience, a.Checks[0].Request.Durability, a.Checks[0].Request.Key = syncTimeout, bucket.Sync, key
-	a.Checks = slices.Repeat(a.Checks, checks)
-	f.peer.Ask(a)
+func (f *testPair) sendKey(key string, checks int) *protocol.Request {
+	req := extendableRequest()
+	req.Timeout, req.Checks[0].Request.Durability, req.Checks[0].Request.Key = syncTimeout, bucket.Sync, key
+	req.Checks = slices.Repeat(req.Checks, checks)
+	f.peer.Send(req)
 	synctest.Wait()
-	return a
+	return req
 }
 
 // Deferred requests hold up no others, up to the bounds of both sides. All of them get their
@@ -73,20 +73,20 @@ func TestDeferredRequestsDoNotBlockTheirLane(t *testing.T) {
 				f := newTestPair(t, Config{}, deferrer{})
 				<-f.sendKey("k", 1).Finished()
 				for range 2 {
-					var all []*protocol.Ask
+					var all []*protocol.Request
 					for range test.batches {
 						all = append(all, f.sendKey("wait 1", test.checks))
 					}
-					if a := f.sendKey("k", 1); len(a.Finished()) != 1 || a.Err != nil {
-						t.Errorf("a request behind %d deferred batches has no immediate response (%v)", test.batches, a.Err)
+					if req := f.sendKey("k", 1); len(req.Finished()) != 1 || req.Err != nil {
+						t.Errorf("a request behind %d deferred batches has no immediate response (%v)", test.batches, req.Err)
 					}
 					all = append(all, f.sendKey("wait 1", 1), f.sendKey("k", 1))
 					if len(all[len(all)-1].Finished()) != 0 {
 						t.Error("a request was deferred beyond the bound")
 					}
-					for i, a := range all {
-						if <-a.Finished(); a.Err != nil {
-							t.Fatalf("request %d: %v", i, a.Err)
+					for i, req := range all {
+						if <-req.Finished(); req.Err != nil {
+							t.Fatalf("request %d: %v", i, req.Err)
 						}
 					}
 					synctest.Wait()
@@ -100,10 +100,10 @@ func TestDeferredRequestsDoNotBlockTheirLane(t *testing.T) {
 func TestDeferredRequestExpires(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newTestPair(t, Config{}, deferrer{})
-		began, a := time.Now(), f.sendKey("wait 7", 1)
+		began, req := time.Now(), f.sendKey("wait 7", 1)
 		<-f.sendKey("k", 1).Finished()
-		if <-a.Finished(); !errors.Is(a.Err, protocol.ErrPeerSilent) || time.Since(began) > syncTimeout+tick {
-			t.Errorf("%v after %v, expected a timeout after %v", a.Err, time.Since(began), syncTimeout)
+		if <-req.Finished(); !errors.Is(req.Err, protocol.ErrPeerSilent) || time.Since(began) > syncTimeout+tick {
+			t.Errorf("%v after %v, expected a timeout after %v", req.Err, time.Since(began), syncTimeout)
 		}
 		time.Sleep(3 * time.Second)
 		if s := f.a.Stats(); s.Late != 1 || s.Opened != 1 {
@@ -116,10 +116,10 @@ func TestDeferredRequestExpires(t *testing.T) {
 func TestDeferredRequestEndsWithItsStream(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newTestPair(t, Config{}, deferrer{})
-		began, a := time.Now(), f.sendKey("wait 3", 1)
+		began, req := time.Now(), f.sendKey("wait 3", 1)
 		f.kill()
-		if <-a.Finished(); !errors.Is(a.Err, protocol.ErrPeerLost) || a.Unsent || time.Since(began) >= time.Second {
-			t.Errorf("%v after %v, unsent: %t, expected the immediate loss of a sent request", a.Err, time.Since(began), a.Unsent)
+		if <-req.Finished(); !errors.Is(req.Err, protocol.ErrPeerLost) || req.Unsent || time.Since(began) >= time.Second {
+			t.Errorf("%v after %v, unsent: %t, expected the immediate loss of a sent request", req.Err, time.Since(began), req.Unsent)
 		}
 		synctest.Wait()
 		if f.b.count.streams.Load() == 0 && f.b.deferredChecks.Load() != 0 {
@@ -131,9 +131,9 @@ func TestDeferredRequestEndsWithItsStream(t *testing.T) {
 		}
 		f.start(deferrer{})
 		time.Sleep(2 * maxReconnectDelay)
-		a = f.sendKey("wait 1", 1)
-		if <-a.Finished(); a.Err != nil || f.peer.(*laneSet).links[protocol.LaneSync].hasInFlight() {
-			t.Errorf("on the next stream: %v, expected a response and no batch left in flight", a.Err)
+		req = f.sendKey("wait 1", 1)
+		if <-req.Finished(); req.Err != nil || f.peer.(*laneSet).links[protocol.LaneSync].hasInFlight() {
+			t.Errorf("on the next stream: %v, expected a response and no batch left in flight", req.Err)
 		}
 	})
 }

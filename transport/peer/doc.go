@@ -1,4 +1,4 @@
-// Package peer implements protocol.Transport over gRPC: it forwards requests (protocol.Ask) between nodes.
+// Package peer implements protocol.Transport over gRPC: it forwards requests (protocol.Request) between nodes.
 //
 // This package is for building servers. Applications use transport/noria.
 //
@@ -14,13 +14,13 @@
 // Every request completes in bounded time, set by three of its fields:
 //   - Wait is the base timeout, extended by three measured round trips and while the peer sends anything.
 //   - Most caps those extensions.
-//   - Patience, if longer, lets a sent request be reported as late and still get its response.
+//   - Timeout, if longer, lets a sent request be reported as late and still get its response.
 //
 // A dead, stalled or overloaded peer delays requests only once. They then fail fast, unsent, until
 // it sends something again.
 //
 // In lanes that wait for heirs and disks, late responses are normal, so requests stay queued for
-// their Patience unless all lanes are silent. A request that waits long for an heir does not block
+// their Timeout unless all lanes are silent. A request that waits long for an heir does not block
 // its lane: see protocol.DeferringHandler.
 //
 // A stream that hangs while others work is replaced. A broken link can be relayed through a third

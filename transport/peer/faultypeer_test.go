@@ -15,8 +15,8 @@ import (
 	"github.com/noriahq/noria/transport/peerpb"
 )
 
-// Talk is the peer stream. After a hello, its frames carry numbered batches of requests (Asks) or
-// responses (Answers).
+// Talk is the peer stream. After a hello, its frames carry numbered batches of requests or
+// responses.
 
 func TestMalformedResponseClosesStream(t *testing.T) {
 	resp := &peerpb.Answer{Decisions: []*peerpb.Decision{{Allowed: true}}}
@@ -42,7 +42,7 @@ func TestMalformedResponseClosesStream(t *testing.T) {
 				f.useFaultyPeer(frame)
 				took, err := f.forward(newRequest("k", time.Second))
 				if !errors.Is(err, protocol.ErrPeerLost) || took > 0 {
-					t.Errorf("Ask: %v after %v, want ErrPeerLost immediately", err, took)
+					t.Errorf("Send: %v after %v, want ErrPeerLost immediately", err, took)
 				}
 			})
 		})
@@ -56,7 +56,7 @@ func TestDuplicateResponseClosesStream(t *testing.T) {
 		good := &peerpb.Frame{Seq: 1, Answers: []*peerpb.Answer{resp}}
 		f.useFaultyPeer(good, good)
 		if _, err := f.forward(newRequest("k", time.Second)); err != nil {
-			t.Errorf("Ask: %v", err)
+			t.Errorf("Send: %v", err)
 		}
 		synctest.Wait()
 		if got := f.a.Stats().Opened; got != 2 {
@@ -100,7 +100,7 @@ func TestServerWithoutPeerServiceIsRejected(t *testing.T) {
 		go s.Serve(f.net.listen("b", 1<<16))
 		defer s.Stop()
 		if _, err := f.forward(newRequest("k", time.Second)); !errors.Is(err, protocol.ErrPeerRefused) {
-			t.Errorf("Ask: %v, want ErrPeerRefused", err)
+			t.Errorf("Send: %v, want ErrPeerRefused", err)
 		}
 	})
 }

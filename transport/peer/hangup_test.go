@@ -46,7 +46,7 @@ func TestHangUp(t *testing.T) {
 						},
 					})
 					defer tr.Close()
-					_, err := tr.Greet(t.Context(), "b:7947")
+					_, err := tr.Handshake(t.Context(), "b:7947")
 					if err == nil || errors.Is(err, protocol.ErrPeerHungUp) != tc.expected ||
 						tc.data == "" && errors.Is(err, protocol.ErrPeerRefused) {
 						t.Errorf("Greet returns %v; expected a hang-up: %t", err, tc.expected)

@@ -81,14 +81,14 @@ type delayingPeer struct {
 	of delayingTransport
 }
 
-func (p delayingPeer) Ask(a *protocol.Ask) {
-	if len(a.Checks) == 0 || a.Op != protocol.OpTake || a.Checks[0].Request.Key != *p.of.key {
-		p.Peer.Ask(a)
+func (p delayingPeer) Send(req *protocol.Request) {
+	if len(req.Checks) == 0 || req.Op != protocol.OpTake || req.Checks[0].Request.Key != *p.of.key {
+		p.Peer.Send(req)
 		return
 	}
 	go func() {
 		<-p.of.released
-		p.Peer.Ask(a)
+		p.Peer.Send(req)
 	}()
 }
 

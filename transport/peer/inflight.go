@@ -9,9 +9,9 @@ import (
 	"github.com/noriahq/noria/cluster/protocol"
 )
 
-// This file tracks requests to a peer (protocol.Ask) until they complete or time out. Each has
-// three timeouts: Wait is the idle timeout, Most caps its extensions while the peer is active, and
-// Patience is the overall timeout. A request that is past the first two but within Patience is
+// This file tracks requests to a peer (protocol.Request) until they complete or time out. Each has
+// three timeouts: Wait is the idle timeout, MaxWait caps its extensions while the peer is active, and
+// Timeout is the overall timeout. A request that is past the first two but within Timeout is
 // late: its caller is notified, and can still get the response.
 
 // maxInFlight bounds the batches awaiting a response. With one, the peer idles while responses
@@ -47,12 +47,12 @@ type batch struct {
 }
 
 var (
-	errUnknownRequest    = errors.New("no open asks have them")
+	errUnknownRequest    = errors.New("no open requests have them")
 	errDuplicateResponse = errors.New("it is answered twice")
 )
 
 // drop removes and returns the expired requests of an unsent batch.
-func (b *batch) drop(m moment, heard lastContact) (dead []*protocol.Ask) {
+func (b *batch) drop(m moment, heard lastContact) (dead []*protocol.Request) {
 	kept := b.entries[:0]
 	for _, e := range b.entries {
 		if e.expiredUnsent(m, heard) {
@@ -72,7 +72,7 @@ func (b *batch) encode(buf []byte, m moment, lane protocol.Lane) []byte {
 		e := &b.entries[i]
 		wait := e.remaining(m)
 		if lane.MayBlock() {
-			wait = max(wait, after(e.created, e.request.Patience)-m.now)
+			wait = max(wait, after(e.created, e.request.Timeout)-m.now)
 		}
 		buf = appendRequest(buf, e.request, wait)
 	}
@@ -130,7 +130,7 @@ func (f *inFlightBatches) oldest() instant {
 }
 
 // claim removes and appends the n requests from seq on, with nil for finished ones, and returns their batch.
-func (f *inFlightBatches) claim(seq uint64, n int, requests []*protocol.Ask) (_ []*protocol.Ask, of *batch, err error) {
+func (f *inFlightBatches) claim(seq uint64, n int, requests []*protocol.Request) (_ []*protocol.Request, of *batch, err error) {
 	for b := range f.all {
 		from := seq - b.first
 		if b.pending == 0 || seq < b.first || from >= uint64(len(b.entries)) || uint64(n) > uint64(len(b.entries))-from {
@@ -152,7 +152,7 @@ func (f *inFlightBatches) claim(seq uint64, n int, requests []*protocol.Ask) (_ 
 
 // expire returns the expired requests and the next deadline. Dead ones are removed, though their
 // batches still await responses. Late ones keep waiting.
-func (f *inFlightBatches) expire(m moment, heard lastContact) (dead, late []*protocol.Ask, next instant) {
+func (f *inFlightBatches) expire(m moment, heard lastContact) (dead, late []*protocol.Request, next instant) {
 	next = never
 	for b := range f.all {
 		for j := range b.entries {
@@ -175,7 +175,7 @@ func (f *inFlightBatches) expire(m moment, heard lastContact) (dead, late []*pro
 }
 
 // clear removes and returns all requests, and resets f for a new stream.
-func (f *inFlightBatches) clear() []*protocol.Ask {
+func (f *inFlightBatches) clear() []*protocol.Request {
 	dead, _, _ := f.expire(moment{now: never, wall: never}, lastContact{})
 	for i := range f.batches {
 		clear(f.batches[i].entries)
@@ -194,22 +194,22 @@ const never instant = 1<<63 - 1
 // An entry holds a pending request in exactly one queue or batch. Whoever removes it under that
 // lock calls Done, exactly once.
 type entry struct {
-	request      *protocol.Ask // nil once removed
+	request      *protocol.Request // nil once removed
 	created      instant
-	deadline     instant // from Ask.Wait; extended while the peer is active
-	maxDeadline  instant // from Ask.Most; caps deadline
+	deadline     instant // from Request.Wait; extended while the peer is active
+	maxDeadline  instant // from Request.MaxWait; caps deadline
 	wallDeadline instant // in real time, including stalls
 	bytes        int32   // by maxEncodedSize
 	responded    bool    // possibly too late
 	isLate       bool    // reported as late while queued
 }
 
-func newEntry(a *protocol.Ask, m moment, size int) entry {
-	longest := max(a.Wait, a.Most)
+func newEntry(req *protocol.Request, m moment, size int) entry {
+	longest := max(req.Wait, req.MaxWait)
 	return entry{
-		request:      a,
+		request:      req,
 		created:      m.now,
-		deadline:     after(m.now, a.Wait),
+		deadline:     after(m.now, req.Wait),
 		maxDeadline:  after(m.now, longest),
 		wallDeadline: after(after(m.wall, longest), maxStallExtension),
 		bytes:        int32(size),
@@ -226,7 +226,7 @@ type lastContact struct {
 }
 
 // expired reports whether e has timed out. It extends the deadline if the peer was active within
-// Ask.Wait plus its lag, and is thus slow rather than lost.
+// Request.Wait plus its lag, and is thus slow rather than lost.
 func (e *entry) expired(m moment, heard lastContact) bool {
 	if e.deadline <= m.now {
 		e.deadline = max(e.deadline, min(after(after(max(heard.at, e.created), heard.lag), e.request.Wait), e.maxDeadline))
@@ -247,10 +247,10 @@ func (e *entry) expiredUnsent(m moment, heard lastContact) bool {
 	return false
 }
 
-// extendAsLate extends an expired e to Ask.Patience, the timeout for late responses, unless that
+// extendAsLate extends an expired e to Request.Timeout, the timeout for late responses, unless that
 // has passed too.
 func (e *entry) extendAsLate(m moment) bool {
-	end := after(e.created, e.request.Patience)
+	end := after(e.created, e.request.Timeout)
 	if end <= max(e.maxDeadline, m.now) {
 		return false
 	}
@@ -312,7 +312,7 @@ func (q *queue) pop(dst []entry, checks, size int) []entry {
 }
 
 // expire moves expired requests to dead and returns the next deadline.
-func (q *queue) expire(m moment, heard lastContact, dead []*protocol.Ask) ([]*protocol.Ask, instant) {
+func (q *queue) expire(m moment, heard lastContact, dead []*protocol.Request) ([]*protocol.Request, instant) {
 	next, kept := never, 0
 	for i := range q.n {
 		e := *q.at(i)
@@ -333,7 +333,7 @@ func (q *queue) expire(m moment, heard lastContact, dead []*protocol.Ask) ([]*pr
 	return dead, next
 }
 
-func (q *queue) clear(dead []*protocol.Ask) []*protocol.Ask {
+func (q *queue) clear(dead []*protocol.Request) []*protocol.Request {
 	dead, _ = q.expire(moment{now: never, wall: never}, lastContact{}, dead)
 	return dead
 }

@@ -47,12 +47,12 @@ func (p *laneSet) IsSlow(least, most time.Duration) bool {
 	return connected != 0 && p.t.now()-connected < most
 }
 
-// Ask implements protocol.Peer. It queues the request a in its lane.
-func (p *laneSet) Ask(a *protocol.Ask) { p.links[p.t.lanes.Pick(p.id, a)].forward(a) }
+// Send implements protocol.Peer. It queues the request req in its lane.
+func (p *laneSet) Send(req *protocol.Request) { p.links[p.t.lanes.Pick(p.id, req)].forward(req) }
 
-// Back implements protocol.Peer. The member is alive again, so its links skip their reconnect
+// ResetBackoff implements protocol.Peer. The member is alive again, so its links skip their reconnect
 // backoff.
-func (p *laneSet) Back() {
+func (p *laneSet) ResetBackoff() {
 	for _, l := range p.links {
 		l.retry()
 	}
@@ -66,7 +66,7 @@ func (p *laneSet) Leaving() {
 }
 
 // OnDisconnect registers f, which is called when a stream breaks unexpectedly, even an idle one. It
-// must precede the first Ask, and f must not block.
+// must precede the first Send, and f must not block.
 func (p *laneSet) OnDisconnect(f func()) {
 	for _, l := range p.links {
 		l.onDisconnect = f

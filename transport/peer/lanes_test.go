@@ -13,18 +13,18 @@ import (
 )
 
 // Each traffic class (lane) has its own stream: plain checks, sync checks, heartbeats, and moves
-// (replicas and handoffs). A request (Ask) that outlasts its normal timeouts is reported as
-// Overdue, but stays open until Patience, its overall timeout.
+// (replicas and handoffs). A request that outlasts its normal timeouts is reported as
+// Overdue, but stays open until Timeout, its overall timeout.
 
 const syncTimeout = 5 * time.Second
 
 // sendSync sends a sync check, which uses its own lane (traffic class), in its own batch if possible.
-func (f *testPair) sendSync() *protocol.Ask {
-	a := extendableRequest()
-	a.Patience, a.Checks[0].Request.Durability = syncTimeout, bucket.Sync
-	f.peer.Ask(a)
+func (f *testPair) sendSync() *protocol.Request {
+	req := extendableRequest()
+	req.Timeout, req.Checks[0].Request.Durability = syncTimeout, bucket.Sync
+	f.peer.Send(req)
 	synctest.Wait()
-	return a
+	return req
 }
 
 // heartbeatFor verifies that heartbeats and plain checks are not delayed.
@@ -40,11 +40,11 @@ func (f *testPair) heartbeatFor(long time.Duration) {
 }
 
 // newDiskPair makes b call disk for each batch of sync checks or replicas.
-func newDiskPair(t *testing.T, disk func(first *protocol.Ask)) *testPair {
+func newDiskPair(t *testing.T, disk func(first *protocol.Request)) *testPair {
 	t.Helper()
-	return newTestPair(t, Config{}, handler{respond: func(_ ring.Member, asks []protocol.Ask) {
-		if a := &asks[0]; string(a.Body) == "replica" || len(a.Checks) > 0 && a.Checks[0].Request.Durability == bucket.Sync {
-			disk(a)
+	return newTestPair(t, Config{}, handler{respond: func(_ ring.Member, reqs []protocol.Request) {
+		if req := &reqs[0]; string(req.Body) == "replica" || len(req.Checks) > 0 && req.Checks[0].Request.Durability == bucket.Sync {
+			disk(req)
 		}
 	}})
 }
@@ -53,19 +53,19 @@ func newDiskPair(t *testing.T, disk func(first *protocol.Ask)) *testPair {
 func TestStalledDisk(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		end := time.Now().Add(3 * time.Second)
-		f := newDiskPair(t, func(a *protocol.Ask) {
-			if a.Wait < 2*time.Second {
-				t.Errorf("the peer may wait for %v, expected the remaining Patience", a.Wait)
+		f := newDiskPair(t, func(req *protocol.Request) {
+			if req.Wait < 2*time.Second {
+				t.Errorf("the peer may wait for %v, expected the remaining Patience", req.Wait)
 			}
 			time.Sleep(time.Until(end))
 		})
-		replica := protocol.NewAsk()
-		replica.Op, replica.Body, replica.Durable = protocol.OpTell, []byte("replica"), true
-		replica.Wait, replica.Patience = slowMaxWait, syncTimeout
-		f.peer.Ask(replica)
-		asks := []*protocol.Ask{replica}
+		replica := protocol.NewRequest()
+		replica.Op, replica.Body, replica.Durable = protocol.OpCoreMessage, []byte("replica"), true
+		replica.Wait, replica.Timeout = slowMaxWait, syncTimeout
+		f.peer.Send(replica)
+		reqs := []*protocol.Request{replica}
 		for range 5 {
-			asks = append(asks, f.sendSync())
+			reqs = append(reqs, f.sendSync())
 			f.heartbeatFor(slowMaxWait)
 		}
 		for _, l := range f.a.Stats().Peers {
@@ -73,10 +73,10 @@ func TestStalledDisk(t *testing.T) {
 				t.Errorf("lane %v is silent", l.Lane)
 			}
 		}
-		for i, a := range asks {
-			<-a.Finished()
-			if a.Err != nil || len(a.Overdue()) != 1 {
-				t.Errorf("request %d: error %v, late %d times, expected a late response", i, a.Err, len(a.Overdue()))
+		for i, req := range reqs {
+			<-req.Finished()
+			if req.Err != nil || len(req.Overdue()) != 1 {
+				t.Errorf("request %d: error %v, late %d times, expected a late response", i, req.Err, len(req.Overdue()))
 			}
 		}
 		if lag, opened := f.peer.(*laneSet).Lag(), f.a.Stats().Opened; lag != 0 || opened != 4 {
@@ -113,10 +113,10 @@ func TestSyncLaneOpensSlowly(t *testing.T) {
 			time.Sleep(2 * slowMaxWait)
 			return nil
 		}})
-		a := f.sendSync()
-		<-a.Finished()
-		if a.Err != nil {
-			t.Error(a.Err)
+		req := f.sendSync()
+		<-req.Finished()
+		if req.Err != nil {
+			t.Error(req.Err)
 		}
 	})
 }
@@ -130,16 +130,16 @@ func TestIsSlow(t *testing.T) {
 		time.Second:            maxSilence,
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			f := newTestPair(t, Config{}, handler{respond: func(ring.Member, []protocol.Ask) { time.Sleep(responseTime) }})
+			f := newTestPair(t, Config{}, handler{respond: func(ring.Member, []protocol.Request) { time.Sleep(responseTime) }})
 			lanes := f.peer.(*laneSet)
 			time.Sleep(time.Second) // the instant 0 means "never"
 			if lanes.IsSlow(minSilence, maxSilence) {
 				t.Error("a peer that was never reached counts as slow")
 			}
-			a := extendableRequest()
-			a.Patience = syncTimeout
-			f.peer.Ask(a)
-			<-a.Finished()
+			req := extendableRequest()
+			req.Timeout = syncTimeout
+			f.peer.Send(req)
+			<-req.Finished()
 			time.Sleep(expected - time.Millisecond)
 			if !lanes.IsSlow(minSilence, maxSilence) {
 				t.Errorf("after a response time of %v, the peer is not slow for %v", responseTime, expected)
@@ -175,12 +175,12 @@ func TestStuckLane(t *testing.T) {
 	for stuckStreams, isAnswered := range map[int32]bool{1: true, 100: false} {
 		synctest.Test(t, func(t *testing.T) {
 			var batches atomic.Int32
-			f := newDiskPair(t, func(*protocol.Ask) {
+			f := newDiskPair(t, func(*protocol.Request) {
 				if batches.Add(1) <= stuckStreams {
 					<-t.Context().Done()
 				}
 			})
-			var last *protocol.Ask
+			var last *protocol.Request
 			for range 2 {
 				last = f.sendSync()
 				f.heartbeatFor(syncTimeout + time.Second)

@@ -12,8 +12,8 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// A protocol.Ask is a request to a peer, and its Wait is the base timeout. A late request has timed
-// out but can still get its response. Op.Tells marks control messages, whose queued bytes MaxTold
+// A protocol.Request is a request to a peer, and its Wait is the base timeout. A late request has timed
+// out but can still get its response. Op.HasBody marks control messages, whose queued bytes MaxTold
 // bounds. The alarm is the timer that expires requests on all links.
 
 // state is a link's view of its peer.
@@ -49,7 +49,7 @@ const blockingLaneSilence = 1250 * time.Millisecond
 
 // A link is the stream and queue for one lane (traffic class) to one member.
 //
-// Lock order: flightMu, mu. Neither is held during Ask.Done or a send.
+// Lock order: flightMu, mu. Neither is held during Request.Done or a send.
 type link struct {
 	t     *Transport
 	id    ring.Member
@@ -107,25 +107,25 @@ func newLink(t *Transport, id ring.Member, addr string, lane protocol.Lane, c *c
 	return l
 }
 
-// forward queues request a or fails it immediately.
-func (l *link) forward(a *protocol.Ask) {
-	if err := l.queueRequest(a); err != nil {
+// forward queues request req or fails it immediately.
+func (l *link) forward(req *protocol.Request) {
+	if err := l.queueRequest(req); err != nil {
 		l.t.count.failed.Add(1)
-		a.Unsent = true
-		a.Done(err)
+		req.Unsent = true
+		req.Done(err)
 	}
 }
 
-func (l *link) queueRequest(a *protocol.Ask) error {
-	size, err := maxEncodedSize(a)
+func (l *link) queueRequest(req *protocol.Request) error {
+	size, err := maxEncodedSize(req)
 	if err != nil {
 		return err
 	}
-	if a.Wait <= 0 {
+	if req.Wait <= 0 {
 		return fmt.Errorf("%w: its Wait has expired", protocol.ErrPeerSilent)
 	}
 	m := l.t.alarm.readForRequest()
-	e := newEntry(a, m, size)
+	e := newEntry(req, m, size)
 	first, sooner, err := l.enqueue(e, m.now)
 	if err != nil {
 		return err
@@ -166,7 +166,7 @@ func (l *link) admitRequest(e entry, now instant) error {
 	switch {
 	case l.state == closed || l.state == lost:
 		return l.err
-	case l.queue.n >= l.t.cfg.MaxQueue, e.request.Op.Tells() && l.queue.n > 0 && l.queue.bytes+int(e.bytes) > l.t.cfg.MaxTold:
+	case l.queue.n >= l.t.cfg.MaxQueue, e.request.Op.HasBody() && l.queue.n > 0 && l.queue.bytes+int(e.bytes) > l.t.cfg.MaxTold:
 		l.t.count.full.Add(1)
 		return protocol.ErrPeerBusy
 	case l.silent && now < l.nextProbe && !l.keepsLateRequests(now):
@@ -215,8 +215,8 @@ func (l *link) expire(m moment, stalled bool) instant {
 	l.markSilent(m.now, dead)
 	l.markSilent(m.now, late)
 	l.mu.Unlock()
-	for _, a := range late { // under flightMu, because a response may end them afterward
-		a.Late()
+	for _, req := range late { // under flightMu, because a response may end them afterward
+		req.Late()
 	}
 	l.flightMu.Unlock()
 	l.reportIfIdle()
@@ -248,17 +248,17 @@ func (l *link) keepsLateRequests(now instant) bool {
 }
 
 // markSilent marks the peer silent if all its links were quiet for an expired request's base
-// timeout (Wait), or this one for the maximum timeout (Most) minus Wait. The subtraction allows for
+// timeout (Wait), or this one for the maximum timeout (MaxWait) minus Wait. The subtraction allows for
 // a message just after the request. Lower bounds spare slow peers. The caller holds mu.
-func (l *link) markSilent(now instant, dead []*protocol.Ask) {
+func (l *link) markSilent(now instant, dead []*protocol.Request) {
 	if l.silent {
 		return
 	}
 	least := max(minSilence, min(l.lastContact().lag, maxSilence))
 	linkSilence := now - cmp.Or(l.waitingSince, l.receivedAt)
 	peerSilence := min(linkSilence, now-l.lastContact().at)
-	for _, a := range dead {
-		if peerSilence >= max(least, a.Wait) || a.Most > a.Wait && linkSilence >= max(maxSilence, a.Most-a.Wait) {
+	for _, req := range dead {
+		if peerSilence >= max(least, req.Wait) || req.MaxWait > req.Wait && linkSilence >= max(maxSilence, req.MaxWait-req.Wait) {
 			l.silent, l.nextProbe = true, now+probeInterval
 			return
 		}
@@ -355,9 +355,9 @@ func (l *link) shutdown(err error) {
 	}
 }
 
-func finish(requests []*protocol.Ask, err error) {
-	for _, a := range requests {
-		a.Done(err)
+func finish(requests []*protocol.Request, err error) {
+	for _, req := range requests {
+		req.Done(err)
 	}
 }
 

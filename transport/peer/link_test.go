@@ -19,35 +19,35 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// A link batches requests (Asks) to one peer. Ask.Wait is the idle timeout, and Ask.Hold the ID for
-// rolling back a charge. OpTell is a control message, with a Body instead of checks.
+// A link batches requests to one peer. Request.Wait is the idle timeout, and Request.Hold the ID for
+// rolling back a charge. OpCoreMessage is a control message, with a Body instead of checks.
 
 func TestAllFieldsRoundTrip(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var got []protocol.Ask
+		var got []protocol.Request
 		decision := bucket.Decision{
 			Allowed: true, Degraded: true, Source: bucket.FromLease, Remaining: 5,
 			RetryAfter: bucket.Never, ResetAfter: 3 * time.Second, Delay: time.Millisecond,
 		}
-		f := newTestPair(t, Config{}, handler{respond: func(from ring.Member, asks []protocol.Ask) {
+		f := newTestPair(t, Config{}, handler{respond: func(from ring.Member, reqs []protocol.Request) {
 			if from != "a" {
 				t.Errorf("sent by %q, want a", from)
 			}
-			got = append(got, cloneRequest(&asks[0]))
-			asks[0].Answer = protocol.Answer{Holder: "b", Term: 9, Epoch: 77}
-			asks[0].Checks[0].Decision = decision
-			asks[0].Checks[1].Decision = bucket.Decision{Node: "c"}
+			got = append(got, cloneRequest(&reqs[0]))
+			reqs[0].Response = protocol.Response{Holder: "b", Term: 9, Epoch: 77}
+			reqs[0].Checks[0].Decision = decision
+			reqs[0].Checks[1].Decision = bucket.Decision{Node: "c"}
 		}})
-		a := newRequest("k", time.Second)
-		a.Epoch, a.Holder, a.Hop, a.Hold = 1<<63, "z", 2, 1<<40
-		a.Checks[0].Request.OnLost, a.Checks[0].Request.Durability = bucket.Allow, bucket.Sync
-		a.Checks = append(a.Checks, protocol.Check{Partition: 65535, Term: 8, Request: bucket.Request{
+		req := newRequest("k", time.Second)
+		req.Epoch, req.Holder, req.Hop, req.Hold = 1<<63, "z", 2, 1<<40
+		req.Checks[0].Request.OnLost, req.Checks[0].Request.Durability = bucket.Allow, bucket.Sync
+		req.Checks = append(req.Checks, protocol.Check{Partition: 65535, Term: 8, Request: bucket.Request{
 			Key: strings.Repeat("ü", 256), ID: "id", ColdStart: bucket.Empty,
 			Limit: bucket.Limit{Burst: 1e9, Window: bucket.Month, Per: 30 * 24 * time.Hour, Zone: "Asia/Tokyo"},
 		}})
-		want := cloneRequest(a)
-		if _, err := f.forward(a); err != nil {
-			t.Fatalf("Ask: %v", err)
+		want := cloneRequest(req)
+		if _, err := f.forward(req); err != nil {
+			t.Fatalf("Send: %v", err)
 		}
 		if got[0].Wait <= 0 || got[0].Wait > time.Second {
 			t.Errorf("the peer got the timeout %v, want at most 1s", got[0].Wait)
@@ -58,29 +58,29 @@ func TestAllFieldsRoundTrip(t *testing.T) {
 		}
 		decision.Node = "b"
 		wantDecisions := []bucket.Decision{decision, {Node: "c"}}
-		if diff := cmp.Diff([]bucket.Decision{a.Checks[0].Decision, a.Checks[1].Decision}, wantDecisions); diff != "" {
+		if diff := cmp.Diff([]bucket.Decision{req.Checks[0].Decision, req.Checks[1].Decision}, wantDecisions); diff != "" {
 			t.Errorf("decisions (-got +want):\n%s", diff)
 		}
-		if diff := cmp.Diff(a.Answer, protocol.Answer{Holder: "b", Term: 9, Epoch: 77}); diff != "" {
+		if diff := cmp.Diff(req.Response, protocol.Response{Holder: "b", Term: 9, Epoch: 77}); diff != "" {
 			t.Errorf("response (-got +want):\n%s", diff)
 		}
 	})
 }
 
 func TestErrorResponsesRoundTrip(t *testing.T) {
-	for _, want := range []protocol.Answer{
+	for _, want := range []protocol.Response{
 		{Status: protocol.NotHolder, Holder: "c", Term: 4, Epoch: 5},
 		{Status: protocol.NotHolder, Holder: "b"},
 		{Status: protocol.NotHolder},
 		{Status: protocol.Invalid, Reason: "bad limit"},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			f := newTestPair(t, Config{}, handler{respond: func(_ ring.Member, asks []protocol.Ask) { asks[0].Answer = want }})
-			a := newRequest("k", time.Second)
-			if _, err := f.forward(a); err != nil {
-				t.Fatalf("Ask: %v", err)
+			f := newTestPair(t, Config{}, handler{respond: func(_ ring.Member, reqs []protocol.Request) { reqs[0].Response = want }})
+			req := newRequest("k", time.Second)
+			if _, err := f.forward(req); err != nil {
+				t.Fatalf("Send: %v", err)
 			}
-			if diff := cmp.Diff(a.Answer, want); diff != "" {
+			if diff := cmp.Diff(req.Response, want); diff != "" {
 				t.Errorf("response (-got +want):\n%s", diff)
 			}
 		})
@@ -91,12 +91,12 @@ func TestRefundAndResetHaveNoDecisions(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newTestPair(t, Config{}, allowAll{})
 		for _, op := range []protocol.Op{protocol.OpRefund, protocol.OpReset} {
-			a := newRequest("k", time.Second)
-			a.Op, a.Checks[0].Decision = op, bucket.Decision{Remaining: 42}
-			if _, err := f.forward(a); err != nil {
-				t.Fatalf("Ask with op %d: %v", op, err)
+			req := newRequest("k", time.Second)
+			req.Op, req.Checks[0].Decision = op, bucket.Decision{Remaining: 42}
+			if _, err := f.forward(req); err != nil {
+				t.Fatalf("Send with op %d: %v", op, err)
 			}
-			if got := a.Checks[0].Decision.Remaining; got != 42 {
+			if got := req.Checks[0].Decision.Remaining; got != 42 {
 				t.Errorf("op %d: decision was overwritten: Remaining %d, want 42", op, got)
 			}
 		}
@@ -106,30 +106,30 @@ func TestRefundAndResetHaveNoDecisions(t *testing.T) {
 func TestInvalidRequestIsNotSent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newTestPair(t, Config{}, allowAll{})
-		for name, spoil := range map[string]func(*protocol.Ask){
-			"no checks": func(a *protocol.Ask) { a.Checks = nil },
-			"too many":  func(a *protocol.Ask) { a.Checks = make([]protocol.Check, protocol.MaxChecks+1) },
-			"long key":  func(a *protocol.Ask) { a.Checks[0].Request.Key = strings.Repeat("k", 513) },
-			"long id":   func(a *protocol.Ask) { a.Checks[0].Request.ID = strings.Repeat("k", 65) },
-			"a body":    func(a *protocol.Ask) { a.Body = []byte("b") },
-			"no body":   func(a *protocol.Ask) { a.Op, a.Checks = protocol.OpTell, nil },
-			"both":      func(a *protocol.Ask) { a.Op, a.Body = protocol.OpTell, []byte("b") },
-			"long body": func(a *protocol.Ask) {
-				a.Op, a.Checks, a.Body = protocol.OpTell, nil, make([]byte, protocol.MaxBody+1)
+		for name, spoil := range map[string]func(*protocol.Request){
+			"no checks": func(req *protocol.Request) { req.Checks = nil },
+			"too many":  func(req *protocol.Request) { req.Checks = make([]protocol.Check, protocol.MaxChecks+1) },
+			"long key":  func(req *protocol.Request) { req.Checks[0].Request.Key = strings.Repeat("k", 513) },
+			"long id":   func(req *protocol.Request) { req.Checks[0].Request.ID = strings.Repeat("k", 65) },
+			"a body":    func(req *protocol.Request) { req.Body = []byte("b") },
+			"no body":   func(req *protocol.Request) { req.Op, req.Checks = protocol.OpCoreMessage, nil },
+			"both":      func(req *protocol.Request) { req.Op, req.Body = protocol.OpCoreMessage, []byte("b") },
+			"long body": func(req *protocol.Request) {
+				req.Op, req.Checks, req.Body = protocol.OpCoreMessage, nil, make([]byte, protocol.MaxBody+1)
 			},
-			"long zone": func(a *protocol.Ask) { a.Checks[0].Request.Limit.Zone = strings.Repeat("k", 65) },
+			"long zone": func(req *protocol.Request) { req.Checks[0].Request.Limit.Zone = strings.Repeat("k", 65) },
 		} {
-			a := newRequest("k", time.Second)
-			spoil(a)
-			if _, err := f.forward(a); !errors.Is(err, protocol.ErrAskInvalid) {
-				t.Errorf("Ask with %s: %v, want ErrAskInvalid", name, err)
+			req := newRequest("k", time.Second)
+			spoil(req)
+			if _, err := f.forward(req); !errors.Is(err, protocol.ErrInvalidRequest) {
+				t.Errorf("Send with %s: %v, want ErrAskInvalid", name, err)
 			}
 		}
-		a := newRequest("k", 0)
-		if _, err := f.forward(a); !errors.Is(err, protocol.ErrPeerSilent) {
-			t.Errorf("Ask with Wait 0: %v, want ErrPeerSilent", err)
+		request := newRequest("k", 0)
+		if _, err := f.forward(request); !errors.Is(err, protocol.ErrPeerSilent) {
+			t.Errorf("Send with Wait 0: %v, want ErrPeerSilent", err)
 		}
-		if got := f.a.Stats().Asks; got != 0 {
+		if got := f.a.Stats().Requests; got != 0 {
 			t.Errorf("%d requests were sent, want none", got)
 		}
 	})
@@ -143,18 +143,18 @@ func TestBatching(t *testing.T) {
 		var wg sync.WaitGroup
 		for i := range 64 {
 			wg.Go(func() {
-				a := newRequest(fmt.Sprint(i), time.Second)
+				req := newRequest(fmt.Sprint(i), time.Second)
 				for range 100 {
-					if _, err := f.forward(a); err != nil {
-						t.Errorf("Ask: %v", err)
+					if _, err := f.forward(req); err != nil {
+						t.Errorf("Send: %v", err)
 					}
 				}
 			})
 		}
 		wg.Wait()
 		s := f.a.Stats()
-		if s.Asks != 6400 || s.Batches > s.Asks/8 {
-			t.Errorf("%d requests in %d messages, want 6400 in at most 800", s.Asks, s.Batches)
+		if s.Requests != 6400 || s.Batches > s.Requests/8 {
+			t.Errorf("%d requests in %d messages, want 6400 in at most 800", s.Requests, s.Batches)
 		}
 	})
 }
@@ -162,23 +162,23 @@ func TestBatching(t *testing.T) {
 func TestBatchesFillToMaxBatch(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var most atomic.Int64
-		f := newTestPair(t, Config{MaxBatch: 1024}, handler{respond: func(_ ring.Member, asks []protocol.Ask) {
+		f := newTestPair(t, Config{MaxBatch: 1024}, handler{respond: func(_ ring.Member, reqs []protocol.Request) {
 			n := 0
-			for i := range asks {
-				n += len(asks[i].Checks)
+			for i := range reqs {
+				n += len(reqs[i].Checks)
 			}
 			most.Store(max(most.Load(), int64(n)))
 		}})
 		var wg sync.WaitGroup
 		for range 50 {
 			wg.Go(func() {
-				a := newRequest("k", time.Second)
+				req := newRequest("k", time.Second)
 				key := strings.Repeat("k", bucket.MaxKey)
 				for range 255 {
-					a.Checks = append(a.Checks, protocol.Check{Request: bucket.Request{Key: key}})
+					req.Checks = append(req.Checks, protocol.Check{Request: bucket.Request{Key: key}})
 				}
-				if _, err := f.forward(a); err != nil {
-					t.Errorf("Ask: %v", err)
+				if _, err := f.forward(req); err != nil {
+					t.Errorf("Send: %v", err)
 				}
 			})
 		}
@@ -191,27 +191,27 @@ func TestBatchesFillToMaxBatch(t *testing.T) {
 
 func TestLargestRequestAndResponse(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := newTestPair(t, Config{}, handler{respond: func(_ ring.Member, asks []protocol.Ask) {
-			for i := range asks[0].Checks {
-				asks[0].Checks[i].Decision = bucket.Decision{
+		f := newTestPair(t, Config{}, handler{respond: func(_ ring.Member, reqs []protocol.Request) {
+			for i := range reqs[0].Checks {
+				reqs[0].Checks[i].Decision = bucket.Decision{
 					Allowed: true, Degraded: true, Source: bucket.FromDegraded, Remaining: 1 << 62, RetryAfter: bucket.Never,
 					ResetAfter: bucket.Never, Delay: bucket.Never, Node: strings.Repeat("n", maxName),
 				}
 			}
 		}})
-		a := newRequest("k", time.Second)
-		a.Checks = nil
+		req := newRequest("k", time.Second)
+		req.Checks = nil
 		for range protocol.MaxChecks {
-			a.Checks = append(a.Checks, protocol.Check{Partition: 65535, Term: 1 << 63, Request: bucket.Request{
+			req.Checks = append(req.Checks, protocol.Check{Partition: 65535, Term: 1 << 63, Request: bucket.Request{
 				Key: strings.Repeat("k", bucket.MaxKey), ID: strings.Repeat("i", bucket.MaxID), Cost: bucket.MaxQuota,
 				Limit: bucket.Limit{Tokens: -1, Per: -1, Burst: -1, Queue: -1, Window: bucket.Year, Zone: strings.Repeat("z", maxZone)},
 			}})
 		}
-		if size, err := maxEncodedSize(a); err != nil || size > maxMessage {
+		if size, err := maxEncodedSize(req); err != nil || size > maxMessage {
 			t.Fatalf("maxEncodedSize: %d bytes, %v, want at most %d", size, err, maxMessage)
 		}
-		if _, err := f.forward(a); err != nil {
-			t.Errorf("Ask: %v", err)
+		if _, err := f.forward(req); err != nil {
+			t.Errorf("Send: %v", err)
 		}
 	})
 }
@@ -223,14 +223,14 @@ func TestFullQueueFailsFast(t *testing.T) {
 		f.host.freeze()
 		busy := 0
 		for range 10 + 1 + 5 { // low latency allows one batch in flight
-			a := newRequest("k", time.Second)
-			f.peer.Ask(a)
+			req := newRequest("k", time.Second)
+			f.peer.Send(req)
 			synctest.Wait()
 			select {
-			case <-a.Finished():
+			case <-req.Finished():
 				busy++
-				if !errors.Is(a.Err, protocol.ErrPeerBusy) || !a.Unsent {
-					t.Errorf("Ask with a full queue: %v, unsent %v, want ErrPeerBusy and true", a.Err, a.Unsent)
+				if !errors.Is(req.Err, protocol.ErrPeerBusy) || !req.Unsent {
+					t.Errorf("Send with a full queue: %v, unsent %v, want ErrPeerBusy and true", req.Err, req.Unsent)
 				}
 			default:
 			}
@@ -278,14 +278,14 @@ func checkRejected(t *testing.T, p protocol.Peer, fits *atomic.Bool) {
 	for range 5 {
 		_, err := f.forward(newRequest("k", time.Second))
 		if !errors.Is(err, protocol.ErrPeerRefused) || !strings.Contains(err.Error(), "other ring parameters: 1024/64") {
-			t.Errorf("Ask: %v, want ErrPeerRefused with the reason", err)
+			t.Errorf("Send: %v, want ErrPeerRefused with the reason", err)
 		}
 		time.Sleep(time.Second)
 	}
 	fits.Store(true)
 	time.Sleep(2 * maxReconnectDelay)
 	if _, err := f.forward(newRequest("k", time.Second)); err != nil {
-		t.Errorf("Ask once they are compatible: %v", err)
+		t.Errorf("Send once they are compatible: %v", err)
 	}
 }
 
@@ -295,7 +295,7 @@ func TestWrongNodeAtAddressIsRejected(t *testing.T) {
 		f.peer = f.a.Peer("c", "b")
 		_, err := f.forward(newRequest("k", time.Second))
 		if !errors.Is(err, protocol.ErrPeerRefused) || !strings.Contains(err.Error(), `now belongs to "b"`) {
-			t.Errorf("Ask of c at b's address: %v, want ErrPeerRefused", err)
+			t.Errorf("Send of c at b's address: %v, want ErrPeerRefused", err)
 		}
 	})
 }
@@ -313,13 +313,13 @@ func TestCloseFailsRequests(t *testing.T) {
 				f := newTestPair(t, Config{}, allowAll{})
 				f.forward(newRequest("k", time.Second))
 				f.host.freeze()
-				a := newRequest("k", time.Minute)
-				f.peer.Ask(a)
+				req := newRequest("k", time.Minute)
+				f.peer.Send(req)
 				synctest.Wait()
 				test.close(f)
-				<-a.Finished()
-				if !errors.Is(a.Err, test.want) {
-					t.Errorf("open request: %v, want %v", a.Err, test.want)
+				<-req.Finished()
+				if !errors.Is(req.Err, test.want) {
+					t.Errorf("open request: %v, want %v", req.Err, test.want)
 				}
 				for _, p := range []protocol.Peer{f.peer, f.a.Peer("b", "b")} {
 					f.peer = p
@@ -340,21 +340,21 @@ func TestRequestWaitsForServe(t *testing.T) {
 		tr := mustNew(t, Config{Listener: f.net.listen("c", 1<<16), Dialer: f.net.dial})
 		defer tr.Close()
 		f.peer = tr.Peer("b", "b")
-		a := newRequest("k", time.Second)
-		f.peer.Ask(a)
+		req := newRequest("k", time.Second)
+		f.peer.Send(req)
 		synctest.Wait()
 		serve(t, tr, "c", allowAll{})
-		<-a.Finished()
-		if a.Err != nil {
-			t.Errorf("Ask: %v", a.Err)
+		<-req.Finished()
+		if req.Err != nil {
+			t.Errorf("Send: %v", req.Err)
 		}
 	})
 }
 
-func cloneRequest(a *protocol.Ask) protocol.Ask {
-	b := *a
-	b.Holder = ring.Member(strings.Clone(string(a.Holder)))
-	b.Checks = append([]protocol.Check(nil), a.Checks...)
+func cloneRequest(req *protocol.Request) protocol.Request {
+	b := *req
+	b.Holder = ring.Member(strings.Clone(string(req.Holder)))
+	b.Checks = append([]protocol.Check(nil), req.Checks...)
 	for i := range b.Checks {
 		r := &b.Checks[i].Request
 		r.Key, r.ID, r.Limit.Zone = strings.Clone(r.Key), strings.Clone(r.ID), strings.Clone(r.Limit.Zone)
@@ -363,7 +363,7 @@ func cloneRequest(a *protocol.Ask) protocol.Ask {
 }
 
 var (
-	ignoreDone      = cmpopts.IgnoreUnexported(protocol.Ask{})
+	ignoreDone      = cmpopts.IgnoreUnexported(protocol.Request{})
 	ignoreResponses = cmp.FilterPath(func(p cmp.Path) bool {
 		return p.Last().String() == ".Answer" || p.Last().String() == ".Decision"
 	}, cmp.Ignore())

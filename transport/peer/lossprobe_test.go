@@ -15,13 +15,13 @@ import (
 	"github.com/noriahq/noria/transport/peerpb"
 )
 
-// When a request (Ask) is late, the sender emits tail loss probes: extra packets that make TCP
+// When a request is late, the sender emits tail loss probes: extra packets that make TCP
 // retransmit after one round trip instead of 200 ms.
 
 func TestLossProbesStartWhenLateAndBackOff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		takes := time.Millisecond
-		f := newTestPair(t, Config{}, handler{respond: func(ring.Member, []protocol.Ask) { time.Sleep(takes) }})
+		f := newTestPair(t, Config{}, handler{respond: func(ring.Member, []protocol.Request) { time.Sleep(takes) }})
 		l := f.peer.(*laneSet).links[protocol.LaneChecks]
 		probes := func() int {
 			l.flightMu.Lock()
@@ -34,8 +34,8 @@ func TestLossProbesStartWhenLateAndBackOff(t *testing.T) {
 			}
 		}
 		takes = 600 * time.Millisecond
-		a := newRequest("k", time.Second)
-		f.peer.Ask(a)
+		req := newRequest("k", time.Second)
+		f.peer.Send(req)
 		time.Sleep(lossProbeInterval)
 		if got := probes(); got != 0 {
 			t.Errorf("%d probes after %v, want none yet", got, lossProbeInterval)
@@ -52,9 +52,9 @@ func TestLossProbesStartWhenLateAndBackOff(t *testing.T) {
 		if got := probes(); got != maxLossProbes {
 			t.Errorf("%d probes after half a second, want %d", got, maxLossProbes)
 		}
-		<-a.Finished()
-		if a.Err != nil || probes() != 0 {
-			t.Errorf("after the response, %v, there are %d probes, want 0", a.Err, probes())
+		<-req.Finished()
+		if req.Err != nil || probes() != 0 {
+			t.Errorf("after the response, %v, there are %d probes, want 0", req.Err, probes())
 		}
 	})
 }
@@ -72,7 +72,7 @@ func TestEmptyFrameIsEchoed(t *testing.T) {
 		if got, err := s.Recv(); len(got.GetAnswers()) != 1 {
 			t.Errorf("second frame: %v, %v, want the response", got, err)
 		}
-		if got := f.b.Stats().BatchesAnswered; got != 1 {
+		if got := f.b.Stats().BatchesServed; got != 1 {
 			t.Errorf("%d batches were counted, want 1", got)
 		}
 	})
@@ -126,7 +126,7 @@ func TestLossProbesGetResponses(t *testing.T) {
 		peerpb.RegisterPeerServer(server, p)
 		go server.Serve(p)
 		defer server.Stop()
-		f.peer.Ask(newRequest("k", time.Second))
+		f.peer.Send(newRequest("k", time.Second))
 		synctest.Wait()
 		p.writes.Store(0)
 		time.Sleep(time.Second)
@@ -144,13 +144,13 @@ func TestLossProbesGetResponses(t *testing.T) {
 func TestSlowPeerIsAwaitedCheaply(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		takes := 300 * time.Millisecond
-		f := newTestPair(t, Config{}, handler{respond: func(ring.Member, []protocol.Ask) { time.Sleep(takes) }})
+		f := newTestPair(t, Config{}, handler{respond: func(ring.Member, []protocol.Request) { time.Sleep(takes) }})
 		if _, err := f.forward(newRequest("k", 5*time.Second)); err != nil {
 			t.Fatal(err)
 		}
 		takes = 2 * time.Second
-		a := newRequest("k", 5*time.Second)
-		f.peer.Ask(a)
+		req := newRequest("k", 5*time.Second)
+		f.peer.Send(req)
 		checks := map[instant]bool{}
 		for range 1000 {
 			time.Sleep(time.Millisecond)
@@ -162,8 +162,8 @@ func TestSlowPeerIsAwaitedCheaply(t *testing.T) {
 		l.flightMu.Lock()
 		probes := l.lossProbes
 		l.flightMu.Unlock()
-		if <-a.Finished(); a.Err != nil || probes > 0 || len(checks) > 12 {
-			t.Errorf("Ask: %v after %d probes and %d timeout checks in a second, want none and about 10", a.Err, probes, len(checks))
+		if <-req.Finished(); req.Err != nil || probes > 0 || len(checks) > 12 {
+			t.Errorf("Send: %v after %d probes and %d timeout checks in a second, want none and about 10", req.Err, probes, len(checks))
 		}
 	})
 }

@@ -16,8 +16,8 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// These tests send requests (Asks) to a failed peer. A frozen peer keeps its connections open, as
-// under SIGSTOP. Peer.Back reports that the peer is reachable again.
+// These tests send requests to a failed peer. A frozen peer keeps its connections open, as
+// under SIGSTOP. Peer.ResetBackoff reports that the peer is reachable again.
 
 // After one timeout, requests fail fast, except for a probe every 100 ms.
 func TestFrozenPeer(t *testing.T) {
@@ -25,18 +25,18 @@ func TestFrozenPeer(t *testing.T) {
 		const wait = 50 * time.Millisecond
 		f := newTestPair(t, Config{}, allowAll{})
 		if _, err := f.forward(newRequest("k", wait)); err != nil {
-			t.Fatalf("Ask: %v", err)
+			t.Fatalf("Send: %v", err)
 		}
 		f.host.freeze()
 		took, err := f.forward(newRequest("k", wait))
 		if !errors.Is(err, protocol.ErrPeerSilent) || took < wait || took > wait+tick {
-			t.Errorf("first Ask of a frozen peer: %v after %v, want ErrPeerSilent after %v", err, took, wait)
+			t.Errorf("first Send of a frozen peer: %v after %v, want ErrPeerSilent after %v", err, took, wait)
 		}
 		paid, start := 0, time.Now()
 		for range 1000 {
 			took, err := f.forward(newRequest("k", wait))
 			if !errors.Is(err, protocol.ErrPeerSilent) || took > wait+tick {
-				t.Errorf("Ask of a frozen peer: %v after %v, want ErrPeerSilent after at most %v", err, took, wait)
+				t.Errorf("Send of a frozen peer: %v after %v, want ErrPeerSilent after at most %v", err, took, wait)
 			}
 			if took > 0 {
 				paid++
@@ -49,7 +49,7 @@ func TestFrozenPeer(t *testing.T) {
 		f.host.thaw()
 		synctest.Wait()
 		if took, err := f.forward(newRequest("k", wait)); err != nil || took > 0 {
-			t.Errorf("Ask after the peer thawed: %v after %v, want a response immediately", err, took)
+			t.Errorf("Send after the peer thawed: %v after %v, want a response immediately", err, took)
 		}
 		if got := f.a.Stats().Late; got == 0 {
 			t.Error("no late responses were counted")
@@ -60,7 +60,7 @@ func TestFrozenPeer(t *testing.T) {
 func TestSlowPeerIsNotMarkedSilent(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const wait = 50 * time.Millisecond
-		f := newTestPair(t, Config{}, handler{respond: func(ring.Member, []protocol.Ask) { time.Sleep(30 * time.Millisecond) }})
+		f := newTestPair(t, Config{}, handler{respond: func(ring.Member, []protocol.Request) { time.Sleep(30 * time.Millisecond) }})
 		var answered, late, failedFast atomic.Int64
 		var running sync.WaitGroup
 		for i := range 40 {
@@ -92,7 +92,7 @@ func TestFrozenPeerBlocksWriter(t *testing.T) {
 		const wait = 50 * time.Millisecond
 		f := newTestPair(t, Config{}, allowAll{})
 		if _, err := f.forward(newRequest("k", wait)); err != nil {
-			t.Fatalf("Ask: %v", err)
+			t.Fatalf("Send: %v", err)
 		}
 		f.host.freeze()
 		var wg sync.WaitGroup
@@ -101,7 +101,7 @@ func TestFrozenPeerBlocksWriter(t *testing.T) {
 			wg.Go(func() {
 				took, err := f.forward(newRequest(key, wait))
 				if !errors.Is(err, protocol.ErrPeerSilent) || took != wait && took != 0 {
-					t.Errorf("Ask: %v after %v, want ErrPeerSilent after %v", err, took, wait)
+					t.Errorf("Send: %v after %v, want ErrPeerSilent after %v", err, took, wait)
 				}
 			})
 		}
@@ -109,7 +109,7 @@ func TestFrozenPeerBlocksWriter(t *testing.T) {
 		f.host.thaw()
 		synctest.Wait()
 		if _, err := f.forward(newRequest("k", wait)); err != nil {
-			t.Errorf("Ask after the peer thawed: %v", err)
+			t.Errorf("Send after the peer thawed: %v", err)
 		}
 	})
 }
@@ -118,19 +118,19 @@ func TestReconnectAfterKeepaliveTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newTestPair(t, Config{}, allowAll{})
 		if _, err := f.forward(newRequest("k", time.Second)); err != nil {
-			t.Fatalf("Ask: %v", err)
+			t.Fatalf("Send: %v", err)
 		}
 		f.host.freeze()
 		for range 600 {
 			if took, err := f.forward(newRequest("k", 50*time.Millisecond)); err == nil || took > 50*time.Millisecond+tick {
-				t.Fatalf("Ask of a frozen peer: %v after %v", err, took)
+				t.Fatalf("Send of a frozen peer: %v after %v", err, took)
 			}
 			time.Sleep(100 * time.Millisecond)
 		}
 		f.host.thaw()
 		time.Sleep(2 * maxReconnectDelay)
 		if _, err := f.forward(newRequest("k", time.Second)); err != nil {
-			t.Errorf("Ask after the peer thawed: %v", err)
+			t.Errorf("Send after the peer thawed: %v", err)
 		}
 	})
 }
@@ -142,13 +142,13 @@ func TestTimeoutsAreIndependent(t *testing.T) {
 		var wg sync.WaitGroup
 		for i := range 200 {
 			wait := time.Duration(1+(i*7919)%2000) * 100 * time.Microsecond
-			a := newRequest("k", wait)
+			req := newRequest("k", wait)
 			start := time.Now()
-			f.peer.Ask(a)
+			f.peer.Send(req)
 			wg.Go(func() {
-				<-a.Finished()
-				if took := time.Since(start); !errors.Is(a.Err, protocol.ErrPeerSilent) || took < wait || took > wait+tick {
-					t.Errorf("Ask with Wait %v: %v after %v", wait, a.Err, took)
+				<-req.Finished()
+				if took := time.Since(start); !errors.Is(req.Err, protocol.ErrPeerSilent) || took < wait || took > wait+tick {
+					t.Errorf("Send with Wait %v: %v after %v", wait, req.Err, took)
 				}
 			})
 		}
@@ -162,13 +162,13 @@ func TestBlackholedAddressFailsFast(t *testing.T) {
 		f.host.setBlackholed(true)
 		const wait = 50 * time.Millisecond
 		if took, err := f.forward(newRequest("k", wait)); !errors.Is(err, protocol.ErrPeerSilent) || took > wait+tick {
-			t.Errorf("first Ask: %v after %v, want ErrPeerSilent after %v", err, took, wait)
+			t.Errorf("first Send: %v after %v, want ErrPeerSilent after %v", err, took, wait)
 		}
 		start, waited := time.Now(), time.Duration(0)
 		for time.Since(start) < 20*time.Second {
 			took, err := f.forward(newRequest("k", wait))
 			if err == nil || took > wait+tick {
-				t.Errorf("Ask: %v after %v", err, took)
+				t.Errorf("Send: %v after %v", err, took)
 			}
 			waited += took
 			time.Sleep(10 * time.Millisecond)
@@ -179,7 +179,7 @@ func TestBlackholedAddressFailsFast(t *testing.T) {
 		f.host.setBlackholed(false)
 		time.Sleep(4 * time.Second)
 		if _, err := f.forward(newRequest("k", wait)); err != nil {
-			t.Errorf("Ask once the address responds: %v", err)
+			t.Errorf("Send once the address responds: %v", err)
 		}
 	})
 }
@@ -188,21 +188,21 @@ func TestConnectionRefusedFailsFast(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newTestPair(t, Config{}, allowAll{})
 		if _, err := f.forward(newRequest("k", time.Second)); err != nil {
-			t.Fatalf("Ask: %v", err)
+			t.Fatalf("Send: %v", err)
 		}
 		f.kill()
 		synctest.Wait()
 		for range 100 {
 			took, err := f.forward(newRequest("k", time.Second))
 			if took > 0 || !errors.Is(err, protocol.ErrPeerLost) || !errors.Is(err, syscall.ECONNREFUSED) {
-				t.Errorf("Ask of a dead peer: %v after %v, want ErrPeerLost with ECONNREFUSED immediately", err, took)
+				t.Errorf("Send of a dead peer: %v after %v, want ErrPeerLost with ECONNREFUSED immediately", err, took)
 			}
 			time.Sleep(13 * time.Millisecond)
 		}
 		f.start(allowAll{})
 		time.Sleep(maxReconnectDelay)
 		if _, err := f.forward(newRequest("k", time.Second)); err != nil {
-			t.Errorf("Ask %v after the peer's return: %v", maxReconnectDelay, err)
+			t.Errorf("Send %v after the peer's return: %v", maxReconnectDelay, err)
 		}
 	})
 }
@@ -215,10 +215,10 @@ func TestBackSkipsReconnectBackoff(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		f.start(allowAll{})
 		synctest.Wait()
-		f.peer.Back()
+		f.peer.ResetBackoff()
 		synctest.Wait()
 		if took, err := f.forward(newRequest("k", time.Second)); err != nil || took > 0 {
-			t.Errorf("Ask after Back: %v after %v, want a response immediately", err, took)
+			t.Errorf("Send after Back: %v after %v, want a response immediately", err, took)
 		}
 	})
 }
@@ -227,31 +227,31 @@ func TestBackSkipsReconnectBackoff(t *testing.T) {
 func TestStreamBreaks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		seen := map[string]int{}
-		f := newTestPair(t, Config{}, handler{respond: func(_ ring.Member, asks []protocol.Ask) {
-			for i := range asks {
-				seen[strings.Clone(asks[i].Checks[0].Request.Key)]++
+		f := newTestPair(t, Config{}, handler{respond: func(_ ring.Member, reqs []protocol.Request) {
+			for i := range reqs {
+				seen[strings.Clone(reqs[i].Checks[0].Request.Key)]++
 			}
 		}})
 		f.forward(newRequest("first", time.Second))
 		time.Sleep(2 * stableStreamAge)
 		f.host.freeze()
-		var asks []*protocol.Ask
+		var requests []*protocol.Request
 		for i := range 10 { // up to two are in flight, the rest queued
-			asks = append(asks, newRequest(fmt.Sprint(i), time.Second))
-			f.peer.Ask(asks[i])
+			requests = append(requests, newRequest(fmt.Sprint(i), time.Second))
+			f.peer.Send(requests[i])
 			synctest.Wait()
 		}
 		f.host.thaw()
 		f.host.closeConns()
 		start := time.Now()
 		lost := 0
-		for i, a := range asks {
-			<-a.Finished()
+		for i, req := range requests {
+			<-req.Finished()
 			switch {
-			case errors.Is(a.Err, protocol.ErrPeerLost):
+			case errors.Is(req.Err, protocol.ErrPeerLost):
 				lost++
-			case a.Err != nil:
-				t.Errorf("request %d: %v", i, a.Err)
+			case req.Err != nil:
+				t.Errorf("request %d: %v", i, req.Err)
 			}
 		}
 		if took := time.Since(start); took > 0 || lost > maxInFlight {

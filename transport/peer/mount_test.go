@@ -14,7 +14,7 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// A Mount serves the peer protocol on the application's own server. Greet fetches a node's
+// A Mount serves the peer protocol on the application's own server. Handshake fetches a node's
 // identity.
 
 // A Mount serves only authorized peers, and only while a node runs.
@@ -32,7 +32,7 @@ func TestMount(t *testing.T) {
 	defer client.Close()
 	greet := func(when, want string) {
 		t.Helper()
-		hello, err := client.Greet(t.Context(), c.Listen)
+		hello, err := client.Handshake(t.Context(), c.Listen)
 		if want == "" && (err != nil || hello.ID != "b") || want != "" && (err == nil || !strings.Contains(err.Error(), want)) {
 			t.Errorf("Greet %s: %v, %v; want %q", when, hello.ID, err, want)
 		}

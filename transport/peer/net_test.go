@@ -207,11 +207,11 @@ type allowAll struct{}
 
 func (allowAll) Hello(protocol.Hello) error { return nil }
 
-func (allowAll) Answer(_ ring.Member, asks []protocol.Ask) {
-	for i := range asks {
-		asks[i].Answer = protocol.Answer{Holder: "b", Term: 1}
-		for j := range asks[i].Checks {
-			asks[i].Checks[j].Decision = bucket.Decision{Allowed: true, Remaining: 1}
+func (allowAll) Handle(_ ring.Member, reqs []protocol.Request) {
+	for i := range reqs {
+		reqs[i].Response = protocol.Response{Holder: "b", Term: 1}
+		for j := range reqs[i].Checks {
+			reqs[i].Checks[j].Decision = bucket.Decision{Allowed: true, Remaining: 1}
 		}
 	}
 }
@@ -220,7 +220,7 @@ func (allowAll) Answer(_ ring.Member, asks []protocol.Ask) {
 type handler struct {
 	allowAll
 	hello   func(protocol.Hello) error
-	respond func(from ring.Member, asks []protocol.Ask)
+	respond func(from ring.Member, reqs []protocol.Request)
 }
 
 func (h handler) Hello(x protocol.Hello) error {
@@ -230,28 +230,28 @@ func (h handler) Hello(x protocol.Hello) error {
 	return h.hello(x)
 }
 
-func (h handler) Answer(from ring.Member, asks []protocol.Ask) {
-	h.allowAll.Answer(from, asks)
+func (h handler) Handle(from ring.Member, reqs []protocol.Request) {
+	h.allowAll.Handle(from, reqs)
 	if h.respond != nil {
-		h.respond(from, asks)
+		h.respond(from, reqs)
 	}
 }
 
-func newRequest(key string, wait time.Duration) *protocol.Ask {
-	a := protocol.NewAsk()
-	a.Wait = wait
-	a.Checks = []protocol.Check{{Partition: 7, Request: bucket.Request{
+func newRequest(key string, wait time.Duration) *protocol.Request {
+	req := protocol.NewRequest()
+	req.Wait = wait
+	req.Checks = []protocol.Check{{Partition: 7, Request: bucket.Request{
 		Key: key, Cost: 1, Limit: bucket.Limit{Tokens: 10, Per: time.Second, Burst: 20},
 	}}}
-	return a
+	return req
 }
 
 // forward sends a request and returns its duration and error.
-func (f *testPair) forward(a *protocol.Ask) (time.Duration, error) {
+func (f *testPair) forward(req *protocol.Request) (time.Duration, error) {
 	start := time.Now()
-	f.peer.Ask(a)
-	<-a.Finished()
-	return time.Since(start), a.Err
+	f.peer.Send(req)
+	<-req.Finished()
+	return time.Since(start), req.Err
 }
 
 // The oldest and newest versions that a cluster.Node accepts.

@@ -16,8 +16,8 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// An Ask is a peer request. Wait is its timeout for a silent peer, and Most for a slow but live
-// one. The step "back" (Peer.Back) skips the reconnect backoff, and "freeze" acts like SIGSTOP.
+// Wait is its timeout for a silent peer, and MaxWait for a slow but live
+// one. The step "back" (Peer.ResetBackoff) skips the reconnect backoff, and "freeze" acts like SIGSTOP.
 
 // A scenario is a random event sequence for two nodes.
 type scenario struct {
@@ -59,7 +59,7 @@ type scenarioRun struct {
 	slow     atomic.Bool
 	reject   atomic.Bool
 	wg       sync.WaitGroup
-	requests []*protocol.Ask
+	requests []*protocol.Request
 	dones    []*atomic.Int32
 
 	callerMu sync.Mutex // guards finished requests
@@ -83,14 +83,14 @@ func (s *scenarioRun) handler() protocol.Handler {
 			}
 			return nil
 		},
-		respond: func(_ ring.Member, asks []protocol.Ask) {
+		respond: func(_ ring.Member, reqs []protocol.Request) {
 			if s.slow.Load() {
 				time.Sleep(20 * time.Millisecond)
 			}
 			s.mu.Lock()
 			defer s.mu.Unlock()
-			for i := range asks {
-				s.seen[strings.Clone(asks[i].Checks[0].Request.Key)]++
+			for i := range reqs {
+				s.seen[strings.Clone(reqs[i].Checks[0].Request.Key)]++
 			}
 		},
 	}
@@ -161,7 +161,7 @@ func (s *scenarioRun) apply(x step) {
 	case "blackhole", "reachable":
 		s.host.setBlackholed(x.what == "blackhole")
 	case "back":
-		s.peer.Back()
+		s.peer.ResetBackoff()
 	case "slow":
 		s.slow.Store(!s.slow.Load())
 	case "refuse", "welcome":
@@ -182,30 +182,30 @@ var knownErrors = []error{
 
 // sendOne sends a request and modifies it once done, as a caller may.
 func (s *scenarioRun) sendOne(x step) {
-	a := newRequest(fmt.Sprintf("%08d", s.sent)+strings.Repeat("k", x.key-8), x.wait)
-	a.Most = x.maxWait
+	req := newRequest(fmt.Sprintf("%08d", s.sent)+strings.Repeat("k", x.key-8), x.wait)
+	req.MaxWait = x.maxWait
 	done := new(atomic.Int32)
 	s.sent++
-	s.requests, s.dones = append(s.requests, a), append(s.dones, done)
+	s.requests, s.dones = append(s.requests, req), append(s.dones, done)
 	start := time.Now()
-	s.peer.Ask(a)
+	s.peer.Send(req)
 	s.wg.Go(func() {
-		<-a.Finished()
+		<-req.Finished()
 		done.Add(1)
 		if took := time.Since(start); took > max(x.wait, x.maxWait)+tick {
 			s.violation("a request with Wait %v and Most %v was done after %v", x.wait, x.maxWait, took)
 		}
-		if !isKnown(a.Err) {
-			s.violation("a request ended with %v", a.Err)
+		if !isKnown(req.Err) {
+			s.violation("a request ended with %v", req.Err)
 		}
-		if a.Err == nil && (a.Answer.Holder != "b" || !a.Checks[0].Decision.Allowed) {
-			s.violation("a request without an error has the response %+v", a.Answer)
+		if req.Err == nil && (req.Response.Holder != "b" || !req.Checks[0].Decision.Allowed) {
+			s.violation("a request without an error has the response %+v", req.Response)
 		}
 		// The race detector catches any late access.
 		s.callerMu.Lock()
 		defer s.callerMu.Unlock()
-		a.Checks[0].Request.Key = "mine"
-		a.Answer, a.Wait, a.Most, a.Err = protocol.Answer{}, 0, 0, nil
+		req.Checks[0].Request.Key = "mine"
+		req.Response, req.Wait, req.MaxWait, req.Err = protocol.Response{}, 0, 0, nil
 	})
 }
 
@@ -219,24 +219,24 @@ func isKnown(err error) bool {
 }
 
 func TestExactlyOnceFindsPlantedBugs(t *testing.T) {
-	for name, bug := range map[string]func(*scenarioRun, protocol.Peer, *protocol.Ask){
-		"done 2 times": func(w *scenarioRun, _ protocol.Peer, a *protocol.Ask) {
-			a.Done(protocol.ErrPeerLost)
+	for name, bug := range map[string]func(*scenarioRun, protocol.Peer, *protocol.Request){
+		"done 2 times": func(w *scenarioRun, _ protocol.Peer, req *protocol.Request) {
+			req.Done(protocol.ErrPeerLost)
 			time.AfterFunc(time.Second, func() {
 				w.callerMu.Lock() // otherwise the race detector would find the bug first
 				defer w.callerMu.Unlock()
-				a.Done(protocol.ErrPeerLost)
+				req.Done(protocol.ErrPeerLost)
 			})
 		},
-		"was done after": func(_ *scenarioRun, _ protocol.Peer, a *protocol.Ask) {
-			time.AfterFunc(a.Wait+2*tick, func() { a.Done(protocol.ErrPeerSilent) })
+		"was done after": func(_ *scenarioRun, _ protocol.Peer, req *protocol.Request) {
+			time.AfterFunc(req.Wait+2*tick, func() { req.Done(protocol.ErrPeerSilent) })
 		},
-		"ended with": func(_ *scenarioRun, _ protocol.Peer, a *protocol.Ask) { a.Done(errors.New("some error")) },
-		"was delivered 2 times": func(_ *scenarioRun, p protocol.Peer, a *protocol.Ask) {
-			p.Ask(newRequest(a.Checks[0].Request.Key, a.Wait))
-			p.Ask(a)
+		"ended with": func(_ *scenarioRun, _ protocol.Peer, req *protocol.Request) { req.Done(errors.New("some error")) },
+		"was delivered 2 times": func(_ *scenarioRun, p protocol.Peer, req *protocol.Request) {
+			p.Send(newRequest(req.Checks[0].Request.Key, req.Wait))
+			p.Send(req)
 		},
-		"has the response": func(_ *scenarioRun, _ protocol.Peer, a *protocol.Ask) { a.Done(nil) },
+		"has the response": func(_ *scenarioRun, _ protocol.Peer, req *protocol.Request) { req.Done(nil) },
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			s := scenario{buffer: 10, steps: []step{{what: "ask", wait: time.Second, count: 2, key: 20}, {what: "pause"}}}
@@ -251,7 +251,7 @@ func TestExactlyOnceFindsPlantedBugs(t *testing.T) {
 type buggyPeer struct {
 	protocol.Peer
 	w   *scenarioRun
-	bug func(*scenarioRun, protocol.Peer, *protocol.Ask)
+	bug func(*scenarioRun, protocol.Peer, *protocol.Request)
 }
 
-func (p buggyPeer) Ask(a *protocol.Ask) { p.bug(p.w, p.Peer, a) }
+func (p buggyPeer) Send(req *protocol.Request) { p.bug(p.w, p.Peer, req) }

@@ -17,7 +17,7 @@ import (
 	"github.com/noriahq/noria/internal/testkit/cputime"
 )
 
-// An Ask is a peer request, and OpTell makes it a control message.
+// A Request is a peer request, and OpCoreMessage makes it a control message.
 
 // serveVar makes the test binary run servePeer.
 const serveVar = "NORIA_PEER_BENCH"
@@ -122,12 +122,12 @@ func BenchmarkPeerProcesses(b *testing.B) {
 			t, p := startNode(b, o)
 			before, spent, start := t.Stats(), o.cpu(b), cputime.Used()
 			runCallers(b, n, func(i int) func() {
-				a := benchRequest(i)
-				return func() { forwardAndWait(b, p, a) }
+				req := benchRequest(i)
+				return func() { forwardAndWait(b, p, req) }
 			})
 			all := cputime.Used() - start + o.cpu(b) - spent
 			s := t.Stats()
-			b.ReportMetric(float64(s.Asks-before.Asks)/float64(s.Batches-before.Batches), "asks/batch")
+			b.ReportMetric(float64(s.Requests-before.Requests)/float64(s.Batches-before.Batches), "asks/batch")
 			b.ReportMetric(float64(all)/float64(b.N)/1000, "cpu-us/op")
 		})
 	}
@@ -145,10 +145,10 @@ func BenchmarkChecksWithControlTraffic(b *testing.B) {
 			}
 			took := make([][]time.Duration, 8)
 			runCallers(b, len(took), func(i int) func() {
-				a := benchRequest(i)
+				req := benchRequest(i)
 				return func() {
 					start := time.Now()
-					forwardAndWait(b, p, a)
+					forwardAndWait(b, p, req)
 					took[i] = append(took[i], time.Since(start))
 				}
 			})
@@ -165,18 +165,18 @@ func BenchmarkChecksWithControlTraffic(b *testing.B) {
 
 // sendControlUntil sends maximum-size messages and returns their count.
 func sendControlUntil(b *testing.B, p protocol.Peer, done <-chan struct{}) (n int64) {
-	a := protocol.NewAsk()
-	a.Op, a.Wait, a.Body = protocol.OpTell, 10*time.Second, make([]byte, protocol.MaxBody)
+	req := protocol.NewRequest()
+	req.Op, req.Wait, req.Body = protocol.OpCoreMessage, 10*time.Second, make([]byte, protocol.MaxBody)
 	for {
 		select {
 		case <-done:
 			return n
 		default:
 		}
-		p.Ask(a)
-		<-a.Finished()
-		if a.Err != nil {
-			b.Error(a.Err)
+		p.Send(req)
+		<-req.Finished()
+		if req.Err != nil {
+			b.Error(req.Err)
 			return n
 		}
 		n++

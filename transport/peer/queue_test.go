@@ -10,7 +10,7 @@ import (
 	"github.com/noriahq/noria/cluster/protocol"
 )
 
-// Each queue entry is a peer request (Ask). Wait is its timeout for a silent peer, and Most for a
+// Each queue entry is a peer request. Wait is its timeout for a silent peer, and MaxWait for a
 // slow but live one. heard is the time of the peer's last message.
 
 func TestQueueMatchesModel(t *testing.T) {
@@ -20,12 +20,12 @@ func TestQueueMatchesModel(t *testing.T) {
 		t.Repeat(map[string]func(*rapid.T){
 			"push": func(t *rapid.T) {
 				for range rapid.IntRange(1, 50).Draw(t, "n") {
-					a := &protocol.Ask{
-						Checks: make([]protocol.Check, rapid.IntRange(1, 3).Draw(t, "checks")),
-						Wait:   time.Duration(rapid.IntRange(1, 10).Draw(t, "wait")),
-						Most:   time.Duration(rapid.IntRange(0, 20).Draw(t, "most")),
+					req := &protocol.Request{
+						Checks:  make([]protocol.Check, rapid.IntRange(1, 3).Draw(t, "checks")),
+						Wait:    time.Duration(rapid.IntRange(1, 10).Draw(t, "wait")),
+						MaxWait: time.Duration(rapid.IntRange(0, 20).Draw(t, "most")),
 					}
-					e := newEntry(a, moment{}, rapid.IntRange(1, 9).Draw(t, "bytes"))
+					e := newEntry(req, moment{}, rapid.IntRange(1, 9).Draw(t, "bytes"))
 					q.push(e)
 					model = append(model, e)
 				}
@@ -78,11 +78,11 @@ func countFitting(model []entry, checks, size int) int {
 	return len(model)
 }
 
-func requestsOf(es []entry) (asks []*protocol.Ask) {
+func requestsOf(es []entry) (reqs []*protocol.Request) {
 	for _, e := range es {
-		asks = append(asks, e.request)
+		reqs = append(reqs, e.request)
 	}
-	return asks
+	return reqs
 }
 
-var byPointer = cmp.Comparer(func(a, b *protocol.Ask) bool { return a == b })
+var byPointer = cmp.Comparer(func(req, b *protocol.Request) bool { return req == b })

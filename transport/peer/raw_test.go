@@ -13,7 +13,7 @@ import (
 	"github.com/noriahq/noria/transport/peerpb"
 )
 
-// Talk is the peer stream: a hello, then frames of requests (Asks).
+// Talk is the peer stream: a hello, then frames of requests.
 
 // rawStream sends arbitrary frames through the generated client.
 type rawStream interface {
@@ -34,7 +34,7 @@ func withRawStream(t *testing.T, h protocol.Handler, test func(*testing.T, *test
 		test(t, f, s)
 		conn.Close()
 		if _, err := f.forward(newRequest("k", time.Second)); err != nil {
-			t.Errorf("Ask of a good peer afterwards: %v", err)
+			t.Errorf("Send of a good peer afterwards: %v", err)
 		}
 	})
 }

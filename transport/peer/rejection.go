@@ -48,9 +48,9 @@ func classifyRejection(id ring.Member, err error) protocol.Refusal {
 	var unknown x509.UnknownAuthorityError
 	switch {
 	case errors.As(err, new(remoteRejection)), strings.Contains(why, "remote error: tls: "):
-		return protocol.Refusal{ID: id, By: protocol.RefusedByMember, Why: "it rejects this node: " + why}
+		return protocol.Refusal{ID: id, By: protocol.RefusedByMember, Reason: "it rejects this node: " + why}
 	case errors.As(err, &unknown):
-		return protocol.Refusal{ID: id, By: protocol.RefusedByBoth, Why: "this node does not trust its certificate: " + why}
+		return protocol.Refusal{ID: id, By: protocol.RefusedByBoth, Reason: "this node does not trust its certificate: " + why}
 	}
-	return protocol.Refusal{ID: id, By: protocol.RefusedByUs, Why: "this node rejects it: " + why}
+	return protocol.Refusal{ID: id, By: protocol.RefusedByUs, Reason: "this node rejects it: " + why}
 }

@@ -19,7 +19,7 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// A relay tunnels requests (Asks) to a peer that the sender cannot dial. OpTell is a control
+// A relay tunnels requests to a peer that the sender cannot dial. OpCoreMessage is a control
 // message, and a Mount serves peers on the application's own server.
 
 func endpoint(id string) protocol.Endpoint { return protocol.Endpoint{ID: ring.Member(id), Addr: id} }
@@ -75,18 +75,18 @@ func TestRelayPreservesRequestsAndSender(t *testing.T) {
 		for name, configs := range map[string]map[string]Config{
 			"plain": nil, "TLS": secured(t, "a", "b", "r"), "mounts": {"b": mounted(), "r": mounted()},
 		} {
-			f, relay := newRelayed(t, configs, handler{respond: func(from ring.Member, asks []protocol.Ask) {
-				asks[0].Answer.Body = bytes.Clone(asks[0].Body)
+			f, relay := newRelayed(t, configs, handler{respond: func(from ring.Member, reqs []protocol.Request) {
+				reqs[0].Response.Body = bytes.Clone(reqs[0].Body)
 				if from != "a" {
 					t.Errorf("%s: the sender is %q, expected a", name, from)
 				}
 			}})
 			for range 3 {
-				check, control := newRequest("k", time.Second), protocol.NewAsk()
-				control.Op, control.Wait, control.Body = protocol.OpTell, time.Second, bytes.Repeat([]byte("abc"), protocol.MaxBody/3)
+				check, control := newRequest("k", time.Second), protocol.NewRequest()
+				control.Op, control.Wait, control.Body = protocol.OpCoreMessage, time.Second, bytes.Repeat([]byte("abc"), protocol.MaxBody/3)
 				f.forward(check)
 				f.forward(control)
-				if !check.Checks[0].Decision.Allowed || !bytes.Equal(control.Answer.Body, control.Body) {
+				if !check.Checks[0].Decision.Allowed || !bytes.Equal(control.Response.Body, control.Body) {
 					t.Fatalf("%s: wrong responses, with the errors %v and %v", name, check.Err, control.Err)
 				}
 				time.Sleep(time.Minute)
@@ -120,7 +120,7 @@ func TestRelayPreservesRejections(t *testing.T) {
 		} {
 			f, _ := newRelayed(t, tc.configs, handler{hello: func(protocol.Hello) error { return tc.hello }})
 			if _, err := f.forward(newRequest("k", time.Second)); err == nil ||
-				errors.Is(err, protocol.ErrPeerRefused) != tc.isRefused || f.b.Stats().AsksAnswered > 0 {
+				errors.Is(err, protocol.ErrPeerRefused) != tc.isRefused || f.b.Stats().RequestsServed > 0 {
 				t.Errorf("%s: the error is %v, expected a rejection: %t", name, err, tc.isRefused)
 			}
 		}
@@ -149,7 +149,7 @@ func TestRelayFailures(t *testing.T) {
 		f.host.freeze()
 		expect("b", protocol.ErrPeerSilent.Error(), false)
 		time.Sleep(time.Millisecond)
-		f.peer.Ask(newRequest("k", time.Second))
+		f.peer.Send(newRequest("k", time.Second))
 		expect("b", "too many relayed streams", false)
 		own := testPair{peer: f.a.Peer("r", "r")}
 		if took, err := own.forward(newRequest("k", time.Second)); err != nil || took > 0 {

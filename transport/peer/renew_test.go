@@ -16,7 +16,7 @@ import (
 
 func TestRenewLosesNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		f := newTestPair(t, Config{}, handler{respond: func(ring.Member, []protocol.Ask) { time.Sleep(3 * time.Millisecond) }})
+		f := newTestPair(t, Config{}, handler{respond: func(ring.Member, []protocol.Request) { time.Sleep(3 * time.Millisecond) }})
 		var callers sync.WaitGroup
 		for range 8 {
 			callers.Go(func() {

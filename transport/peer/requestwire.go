@@ -20,47 +20,47 @@ const (
 	checkBytes   = 207
 )
 
-// maxEncodedSize bounds the size of request a in bytes, or fails if no peer would accept it.
-func maxEncodedSize(a *protocol.Ask) (int, error) {
-	if err := validateBody(a); err != nil {
-		return 0, fmt.Errorf("%w: %w", protocol.ErrAskInvalid, err)
+// maxEncodedSize bounds the size of request req in bytes, or fails if no peer would accept it.
+func maxEncodedSize(req *protocol.Request) (int, error) {
+	if err := validateBody(req); err != nil {
+		return 0, fmt.Errorf("%w: %w", protocol.ErrInvalidRequest, err)
 	}
-	if a.Op.Tells() {
-		return requestBytes + len(a.Holder) + len(a.Borrower) + len(a.Body), nil
+	if req.Op.HasBody() {
+		return requestBytes + len(req.Holder) + len(req.Borrower) + len(req.Body), nil
 	}
-	if n := len(a.Checks); n < 1 || n > protocol.MaxChecks {
-		return 0, fmt.Errorf("%w: it has %d checks: expected 1 to %d", protocol.ErrAskInvalid, n, protocol.MaxChecks)
+	if n := len(req.Checks); n < 1 || n > protocol.MaxChecks {
+		return 0, fmt.Errorf("%w: it has %d checks: expected 1 to %d", protocol.ErrInvalidRequest, n, protocol.MaxChecks)
 	}
-	size := requestBytes + len(a.Holder) + len(a.Borrower)
-	for i := range a.Checks {
-		r := &a.Checks[i].Request
+	size := requestBytes + len(req.Holder) + len(req.Borrower)
+	for i := range req.Checks {
+		r := &req.Checks[i].Request
 		if len(r.Key) > bucket.MaxKey || len(r.ID) > bucket.MaxID || len(r.Limit.Zone) > maxZone {
-			return 0, fmt.Errorf("%w: check %d: %w", protocol.ErrAskInvalid, i, validateStrings(r))
+			return 0, fmt.Errorf("%w: check %d: %w", protocol.ErrInvalidRequest, i, validateStrings(r))
 		}
 		size += checkBytes + len(r.Key) + len(r.ID) + len(r.Limit.Zone)
 	}
 	return size, nil
 }
 
-// appendRequest encodes a with its remaining timeout, wait.
-func appendRequest(b []byte, a *protocol.Ask, wait time.Duration) []byte {
+// appendRequest encodes req with its remaining timeout, wait.
+func appendRequest(b []byte, req *protocol.Request, wait time.Duration) []byte {
 	b, at := begin(b, 3)
-	b = appendUint(b, 1, uint64(a.Op))
-	b = appendFixed(b, 2, a.Epoch)
-	b = appendText(b, 3, string(a.Holder))
-	b = appendUint(b, 4, uint64(a.Hop))
+	b = appendUint(b, 1, uint64(req.Op))
+	b = appendFixed(b, 2, req.Epoch)
+	b = appendText(b, 3, string(req.Holder))
+	b = appendUint(b, 4, uint64(req.Hop))
 	b = appendUint(b, 5, uint64(wait))
-	for i := range a.Checks {
-		b = appendCheck(b, &a.Checks[i])
+	for i := range req.Checks {
+		b = appendCheck(b, &req.Checks[i])
 	}
-	b = appendUint(b, 7, a.Hold)
-	b = appendBytes(b, 8, a.Body)
-	b = appendUint(b, 9, uint64(a.Rest))
-	b = appendUint(b, 10, uint64(a.Back))
-	b = appendUint(b, 11, uint64(a.Lease))
-	b = appendUint(b, 12, a.Ticket)
-	b = appendUint(b, 13, a.Serial)
-	b = appendText(b, 14, a.Borrower)
+	b = appendUint(b, 7, req.Hold)
+	b = appendBytes(b, 8, req.Body)
+	b = appendUint(b, 9, uint64(req.Kept))
+	b = appendUint(b, 10, uint64(req.Returned))
+	b = appendUint(b, 11, uint64(req.Lease))
+	b = appendUint(b, 12, req.Ticket)
+	b = appendUint(b, 13, req.Serial)
+	b = appendText(b, 14, req.Borrower)
 	return end(b, at)
 }
 
@@ -101,10 +101,10 @@ func appendLimit(b []byte, l *bucket.Limit) []byte {
 	return end(b, at)
 }
 
-// decodeRequest decodes b into a, appending its checks to checks. a aliases both slices, and is
+// decodeRequest decodes b into req, appending its checks to checks. req aliases both slices, and is
 // unusable after an error.
-func decodeRequest(b []byte, a *protocol.Ask, checks []protocol.Check) ([]protocol.Check, error) {
-	*a = protocol.Ask{}
+func decodeRequest(b []byte, req *protocol.Request, checks []protocol.Check) ([]protocol.Check, error) {
+	*req = protocol.Request{}
 	var op, hop uint64
 	from := len(checks)
 	c := cursor{b: b}
@@ -113,13 +113,13 @@ func decodeRequest(b []byte, a *protocol.Ask, checks []protocol.Check) ([]protoc
 		case 1<<3 | asVarint:
 			op = c.varint()
 		case 2<<3 | asFixed64:
-			a.Epoch = c.fixed64()
+			req.Epoch = c.fixed64()
 		case 3<<3 | asBytes:
-			a.Holder = ring.Member(c.text())
+			req.Holder = ring.Member(c.text())
 		case 4<<3 | asVarint:
 			hop = c.varint()
 		case 5<<3 | asVarint:
-			a.Wait = time.Duration(c.varint())
+			req.Wait = time.Duration(c.varint())
 		case 6<<3 | asBytes:
 			if len(checks)-from == protocol.MaxChecks {
 				return checks[:from], fmt.Errorf("it has more than %d checks", protocol.MaxChecks)
@@ -129,21 +129,21 @@ func decodeRequest(b []byte, a *protocol.Ask, checks []protocol.Check) ([]protoc
 				return checks[:from], fmt.Errorf("check %d: %w", len(checks)-1-from, err)
 			}
 		case 7<<3 | asVarint:
-			a.Hold = c.varint()
+			req.Hold = c.varint()
 		case 8<<3 | asBytes:
-			a.Body = c.bytes()
+			req.Body = c.bytes()
 		case 9<<3 | asVarint:
-			a.Rest = int64(c.varint())
+			req.Kept = int64(c.varint())
 		case 10<<3 | asVarint:
-			a.Back = int64(c.varint())
+			req.Returned = int64(c.varint())
 		case 11<<3 | asVarint:
-			a.Lease = time.Duration(c.varint())
+			req.Lease = time.Duration(c.varint())
 		case 12<<3 | asVarint:
-			a.Ticket = c.varint()
+			req.Ticket = c.varint()
 		case 13<<3 | asVarint:
-			a.Serial = c.varint()
+			req.Serial = c.varint()
 		case 14<<3 | asBytes:
-			a.Borrower = c.text()
+			req.Borrower = c.text()
 		default:
 			c.skip(tag)
 		}
@@ -151,14 +151,14 @@ func decodeRequest(b []byte, a *protocol.Ask, checks []protocol.Check) ([]protoc
 	if c.required != 0 {
 		return checks[:from], c.requiredError()
 	}
-	a.Op, a.Hop, a.Checks = protocol.Op(op), uint8(hop), checks[from:len(checks):len(checks)]
-	if err := validateRequest(a, uint32(op), uint32(hop), c.bad); err != nil {
+	req.Op, req.Hop, req.Checks = protocol.Op(op), uint8(hop), checks[from:len(checks):len(checks)]
+	if err := validateRequest(req, uint32(op), uint32(hop), c.bad); err != nil {
 		return checks[:from], err
 	}
 	return checks, nil
 }
 
-func validateRequest(a *protocol.Ask, op, hop uint32, bad bool) error {
+func validateRequest(req *protocol.Request, op, hop uint32, bad bool) error {
 	switch {
 	case bad:
 		return errors.New("its bytes cannot be decoded")
@@ -166,30 +166,30 @@ func validateRequest(a *protocol.Ask, op, hop uint32, bad bool) error {
 		return fmt.Errorf("op is %d, which is unknown", op)
 	case hop > 255:
 		return fmt.Errorf("hop is %d: expected 0 to 255", hop)
-	case a.Wait <= 0:
+	case req.Wait <= 0:
 		return errors.New("wait is not positive")
-	case len(a.Checks) == 0 && !a.Op.Tells():
+	case len(req.Checks) == 0 && !req.Op.HasBody():
 		return errors.New("it has no checks")
-	case a.Op != protocol.OpRefund && a.Op != protocol.OpCollect && hasEmptyKey(a.Checks):
+	case req.Op != protocol.OpRefund && req.Op != protocol.OpCollect && hasEmptyKey(req.Checks):
 		return errors.New("a key is empty")
-	case a.Rest < 0 || a.Back < 0 || a.Lease < 0:
+	case req.Kept < 0 || req.Returned < 0 || req.Lease < 0:
 		return errors.New("rest, back or lease is negative")
-	case len(a.Holder) > maxName || !utf8.ValidString(string(a.Holder)):
+	case len(req.Holder) > maxName || !utf8.ValidString(string(req.Holder)):
 		return fmt.Errorf("holder: expected at most %d bytes of UTF-8", maxName)
-	case a.Borrower != "" && (len(a.Borrower) > maxName || !utf8.ValidString(a.Borrower)):
+	case req.Borrower != "" && (len(req.Borrower) > maxName || !utf8.ValidString(req.Borrower)):
 		return fmt.Errorf("borrower: expected at most %d bytes of UTF-8", maxName)
 	}
-	return validateBody(a)
+	return validateBody(req)
 }
 
-// validateBody requires a body and no checks for control messages (Op.Tells), and no body otherwise.
-func validateBody(a *protocol.Ask) error {
-	switch n := len(a.Body); {
-	case !a.Op.Tells() && n > 0:
+// validateBody requires a body and no checks for control messages (Op.HasBody), and no body otherwise.
+func validateBody(req *protocol.Request) error {
+	switch n := len(req.Body); {
+	case !req.Op.HasBody() && n > 0:
 		return fmt.Errorf("its body has %d bytes: expected none with checks", n)
-	case a.Op.Tells() && len(a.Checks) > 0:
-		return fmt.Errorf("it tells and has %d checks: expected none", len(a.Checks))
-	case a.Op.Tells() && (n < 1 || n > protocol.MaxBody):
+	case req.Op.HasBody() && len(req.Checks) > 0:
+		return fmt.Errorf("it tells and has %d checks: expected none", len(req.Checks))
+	case req.Op.HasBody() && (n < 1 || n > protocol.MaxBody):
 		return fmt.Errorf("its body has %d bytes: expected 1 to %d", n, protocol.MaxBody)
 	}
 	return nil

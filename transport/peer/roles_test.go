@@ -87,13 +87,13 @@ func TestClusterGateways(t *testing.T) {
 			t.Errorf("%d host pairs are connected, want %d", got, want)
 		}
 		epoch := c.Node("b").Status().Epoch
-		before, err := c.Node("b").Where("user:42")
+		before, err := c.Node("b").Locate("user:42")
 		if err != nil {
 			t.Fatal(err)
 		}
 		c.Add("g7")
 		c.Leave("g1")
-		if now, err := c.Node("b").Where("user:42"); err != nil || now != before || c.Node("g7").Status().Epoch != epoch {
+		if now, err := c.Node("b").Locate("user:42"); err != nil || now != before || c.Node("g7").Status().Epoch != epoch {
 			t.Errorf("after a gateway joined and another left: %+v, %v, was %+v; epoch %s, was %s",
 				now, err, before, c.Node("g7").Status().Epoch, epoch)
 		}

@@ -19,7 +19,7 @@ import (
 )
 
 // This file serves peers. Greet exchanges handshakes (hellos), and Talk streams batches of requests
-// (protocol.Ask) and their responses.
+// (protocol.Request) and their responses.
 
 type service struct {
 	peerpb.UnimplementedPeerServer
@@ -195,7 +195,7 @@ func (s *service) serveFrames(conn frameStream, from protocol.Hello) error {
 			}
 		}
 		out = reuse(out)
-		if len(r.deferred.asks) > 0 {
+		if len(r.deferred.requests) > 0 {
 			if err := w.sendLater(r.deferred); err != nil {
 				return err
 			}
@@ -209,7 +209,7 @@ type responder struct {
 	from     protocol.Hello
 	next     uint64 // next sequence number
 	frame    frame
-	requests []protocol.Ask
+	requests []protocol.Request
 	checks   []protocol.Check
 	bad      []malformedRequest
 	deferred deferredBatch
@@ -238,9 +238,9 @@ func (r *responder) handle(b []byte) error {
 	switch h, mayDefer := r.me.handler.(protocol.DeferringHandler); {
 	case len(r.requests) == 0:
 	case mayDefer:
-		r.deferred.asks, r.deferred.next = h.AnswerOrDefer(r.from.ID, r.requests)
+		r.deferred.requests, r.deferred.next = h.HandleOrDefer(r.from.ID, r.requests)
 	default:
-		r.me.handler.Answer(r.from.ID, r.requests)
+		r.me.handler.Handle(r.from.ID, r.requests)
 	}
 	r.next += uint64(len(f.requests))
 	return nil
@@ -253,7 +253,7 @@ func (r *responder) checkOrder(f *frame) error {
 	case len(f.responses) > 0:
 		return errors.New("unexpected responses from the requesting side")
 	case len(f.requests) > 0 && f.seq != r.next:
-		return fmt.Errorf("the first ask's number is %d: expected %d", f.seq, r.next)
+		return fmt.Errorf("the first request's number is %d: expected %d", f.seq, r.next)
 	}
 	return nil
 }
@@ -262,7 +262,7 @@ func (r *responder) checkOrder(f *frame) error {
 func (r *responder) decode(requests [][]byte) (err error) {
 	r.requests, r.checks, r.bad = r.requests[:0], r.checks[:0], r.bad[:0]
 	for i, b := range requests {
-		r.requests = append(r.requests, protocol.Ask{})
+		r.requests = append(r.requests, protocol.Request{})
 		r.checks, err = decodeRequest(b, &r.requests[len(r.requests)-1], r.checks)
 		if err != nil {
 			r.requests = r.requests[:len(r.requests)-1]
@@ -294,7 +294,7 @@ func (r *responder) isMalformed() bool {
 
 func (r *responder) isDeferred() bool {
 	d := &r.deferred
-	return len(d.seqs) < len(d.asks) && d.asks[len(d.seqs)].Index == r.good && !r.isMalformed()
+	return len(d.seqs) < len(d.requests) && d.requests[len(d.seqs)].Index == r.good && !r.isMalformed()
 }
 
 // encode appends a frame with as many consecutive responses as fit.
@@ -305,11 +305,11 @@ func (r *responder) encode(out []byte) []byte {
 			out = appendInvalid(out, r.bad[r.sent-r.good].reason)
 			continue
 		}
-		a := &r.requests[r.good]
-		if r.sent > first && len(out)+len(a.Answer.Body) > batchBytes {
+		req := &r.requests[r.good]
+		if r.sent > first && len(out)+len(req.Response.Body) > batchBytes {
 			break
 		}
-		out = appendResponse(out, a, r.me.self.ID)
+		out = appendResponse(out, req, r.me.self.ID)
 		r.good++
 	}
 	return out

@@ -219,12 +219,12 @@ func TestDisjointProtocolVersionsAreRejected(t *testing.T) {
 					if outbound {
 						peer = tr.Peer("x", "x")
 					}
-					a := newRequest("k", time.Second)
-					peer.Ask(a)
-					<-a.Finished()
-					if want := "x " + test.want + "c uses 9 to 10"; !errors.Is(a.Err, protocol.ErrPeerRefused) ||
-						!strings.Contains(a.Err.Error(), want) {
-						t.Errorf("the request ended with %v, want %q", a.Err, want)
+					req := newRequest("k", time.Second)
+					peer.Send(req)
+					<-req.Finished()
+					if want := "x " + test.want + "c uses 9 to 10"; !errors.Is(req.Err, protocol.ErrPeerRefused) ||
+						!strings.Contains(req.Err.Error(), want) {
+						t.Errorf("the request ended with %v, want %q", req.Err, want)
 					}
 					if !outbound && (tr.Stats().Refused == 0 || !strings.Contains(logs.String(), test.want)) {
 						t.Errorf("%d rejections are counted, and the log is %q", tr.Stats().Refused, &logs)
@@ -267,7 +267,7 @@ func TestNonGRPCConnectionIsClosed(t *testing.T) {
 			conn.Close()
 		}
 		if _, err := f.forward(newRequest("k", time.Second)); err != nil {
-			t.Errorf("Ask: %v", err)
+			t.Errorf("Send: %v", err)
 		}
 	})
 }
@@ -289,7 +289,7 @@ func TestBackpressureOnClientThatNeverReads(t *testing.T) {
 			sent <- n
 		}()
 		time.Sleep(time.Minute)
-		if got := f.b.Stats().BatchesAnswered; got > 1000 {
+		if got := f.b.Stats().BatchesServed; got > 1000 {
 			t.Errorf("%d batches of a client that reads no responses were served, want few", got)
 		}
 		f.host.closeConns()
@@ -336,22 +336,22 @@ func openStream(t *testing.T, conn *grpc.ClientConn) error {
 	return err
 }
 
-// Greet returns the hello of the node at an address, without accepting it as a peer.
+// Handshake returns the hello of the node at an address, without accepting it as a peer.
 func TestGreet(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newTestPair(t, Config{}, handler{hello: func(protocol.Hello) error { return errors.New("no") }})
-		got, err := f.a.Greet(t.Context(), "b")
+		got, err := f.a.Handshake(t.Context(), "b")
 		if diff := cmp.Diff(got, helloOf("b")); err != nil || diff != "" {
 			t.Errorf("Greet: %v (-got +want):\n%s", err, diff)
 		}
-		if _, err := f.a.Greet(t.Context(), "nobody"); err == nil || !strings.Contains(err.Error(), "connection refused") {
+		if _, err := f.a.Handshake(t.Context(), "nobody"); err == nil || !strings.Contains(err.Error(), "connection refused") {
 			t.Errorf("Greet of nobody: %v, want connection refused", err)
 		}
 		f.host.setBlackholed(true)
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
 		start := time.Now()
-		if _, err := f.a.Greet(ctx, "b"); err == nil || time.Since(start) != time.Second {
+		if _, err := f.a.Handshake(ctx, "b"); err == nil || time.Since(start) != time.Second {
 			t.Errorf("Greet of a blackholed address: %v after %v, want an error after 1s", err, time.Since(start))
 		}
 	})

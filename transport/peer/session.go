@@ -177,7 +177,7 @@ func (l *link) fillBatch(buf []byte) ([]byte, int) {
 
 func (s *session) read() error {
 	var f frame
-	var requests []*protocol.Ask
+	var requests []*protocol.Request
 	for {
 		b, err := s.conn.Receive()
 		if err != nil {
@@ -201,9 +201,9 @@ func (s *session) read() error {
 var errProtocol = errors.New("peer protocol violation")
 
 // onResponses completes f's requests and returns the scratch slice.
-func (s *session) onResponses(f *frame, requests []*protocol.Ask) ([]*protocol.Ask, error) {
+func (s *session) onResponses(f *frame, requests []*protocol.Request) ([]*protocol.Request, error) {
 	if f.hasHello || len(f.requests) > 0 {
-		return requests, errors.New("the frame has a hello or asks")
+		return requests, errors.New("the frame has a hello or requests")
 	}
 	if len(f.responses) == 0 {
 		return requests, nil
@@ -247,15 +247,15 @@ func (s *session) onResponses(f *frame, requests []*protocol.Ask) ([]*protocol.A
 }
 
 // finishRequests delivers responses. Nil requests have already expired.
-func (l *link) finishRequests(responses [][]byte, requests []*protocol.Ask) (bad error) {
+func (l *link) finishRequests(responses [][]byte, requests []*protocol.Request) (bad error) {
 	late := 0
-	for i, a := range requests {
-		if a == nil {
+	for i, req := range requests {
+		if req == nil {
 			late++
 			continue
 		}
 		requests[i] = nil
-		err := decodeResponse(responses[i], a, l.id)
+		err := decodeResponse(responses[i], req, l.id)
 		switch {
 		case err == nil:
 		case errors.Is(err, protocol.ErrRequiredField): // the other responses are still readable
@@ -264,23 +264,25 @@ func (l *link) finishRequests(responses [][]byte, requests []*protocol.Ask) (bad
 			bad = err
 			err = fmt.Errorf("%w: %w: %w", protocol.ErrPeerLost, errProtocol, err)
 		}
-		a.Done(err)
+		req.Done(err)
 	}
 	l.t.count.late.Add(uint64(late))
 	return bad
 }
 
-// An unreadableResponseError counts as protocol.ErrAskInvalid, because a retry would only execute
+// An unreadableResponseError counts as protocol.ErrInvalidRequest, because a retry would only execute
 // the request again.
 type unreadableResponseError struct{ error }
 
-func (e unreadableResponseError) Unwrap() []error { return []error{e.error, protocol.ErrAskInvalid} }
+func (e unreadableResponseError) Unwrap() []error {
+	return []error{e.error, protocol.ErrInvalidRequest}
+}
 
-func withoutNil(requests []*protocol.Ask) []*protocol.Ask {
+func withoutNil(requests []*protocol.Request) []*protocol.Request {
 	n := 0
-	for _, a := range requests {
-		if a != nil {
-			requests[n] = a
+	for _, req := range requests {
+		if req != nil {
+			requests[n] = req
 			n++
 		}
 	}

@@ -11,8 +11,8 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// An Ask is a peer request. Wait is its timeout for a silent peer, and Most for a slow but live
-// one. A request with Most is extendable: each message from the peer restarts Wait.
+// Wait is its timeout for a silent peer, and MaxWait for a slow but live
+// one. A request with MaxWait is extendable: each message from the peer restarts Wait.
 
 const (
 	slowWait    = 50 * time.Millisecond
@@ -23,11 +23,11 @@ const (
 // then calls then.
 func newSlowPair(t *testing.T, takes time.Duration) (f *testPair, heartbeat func(long time.Duration, then func())) {
 	t.Helper()
-	f = newTestPair(t, Config{MaxBatch: protocol.MaxChecks}, handler{respond: func(_ ring.Member, asks []protocol.Ask) {
-		if asks[0].Op == protocol.OpTell {
+	f = newTestPair(t, Config{MaxBatch: protocol.MaxChecks}, handler{respond: func(_ ring.Member, reqs []protocol.Request) {
+		if reqs[0].Op == protocol.OpCoreMessage {
 			return
 		}
-		if w := asks[0].Wait; w <= slowWait || w > slowMaxWait {
+		if w := reqs[0].Wait; w <= slowWait || w > slowMaxWait {
 			t.Errorf("the peer got the timeout %v, want more than %v and at most %v", w, slowWait, slowMaxWait)
 		}
 		time.Sleep(takes)
@@ -37,8 +37,8 @@ func newSlowPair(t *testing.T, takes time.Duration) (f *testPair, heartbeat func
 	return f, func(long time.Duration, then func()) {
 		senders.Go(func() {
 			for end := time.Now().Add(long); time.Now().Before(end); time.Sleep(7 * time.Millisecond) {
-				if a := sendControl(f.peer, time.Second); a.Err != nil {
-					t.Errorf("control message: %v", a.Err)
+				if req := sendControl(f.peer, time.Second); req.Err != nil {
+					t.Errorf("control message: %v", req.Err)
 				}
 			}
 			then()
@@ -47,18 +47,18 @@ func newSlowPair(t *testing.T, takes time.Duration) (f *testPair, heartbeat func
 }
 
 // sendControl sends a control message and waits for it.
-func sendControl(p protocol.Peer, wait time.Duration) *protocol.Ask {
-	a := protocol.NewAsk()
-	a.Op, a.Body, a.Wait = protocol.OpTell, []byte("b"), wait
-	p.Ask(a)
-	<-a.Finished()
-	return a
+func sendControl(p protocol.Peer, wait time.Duration) *protocol.Request {
+	req := protocol.NewRequest()
+	req.Op, req.Body, req.Wait = protocol.OpCoreMessage, []byte("b"), wait
+	p.Send(req)
+	<-req.Finished()
+	return req
 }
 
-func extendableRequest() *protocol.Ask {
-	a := newRequest("k", slowWait)
-	a.Most = slowMaxWait
-	return a
+func extendableRequest() *protocol.Request {
+	req := newRequest("k", slowWait)
+	req.MaxWait = slowMaxWait
+	return req
 }
 
 func TestActivityOnOtherLinkExtendsTimeout(t *testing.T) {
@@ -66,7 +66,7 @@ func TestActivityOnOtherLinkExtendsTimeout(t *testing.T) {
 		f, heartbeat := newSlowPair(t, 3*slowWait)
 		heartbeat(3*slowWait, func() {})
 		if took, err := f.forward(extendableRequest()); err != nil || took != 3*slowWait {
-			t.Errorf("Ask of a slow peer: %v after %v, want a response after %v", err, took, 3*slowWait)
+			t.Errorf("Send of a slow peer: %v after %v, want a response after %v", err, took, 3*slowWait)
 		}
 	})
 }
@@ -75,20 +75,20 @@ func TestResponsesExtendQueuedTimeouts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const takes = 30 * time.Millisecond
 		f, _ := newSlowPair(t, takes)
-		var asks []*protocol.Ask
+		var reqs []*protocol.Request
 		for range 8 {
-			a := extendableRequest()
-			for len(a.Checks) < protocol.MaxChecks { // fill a message
-				a.Checks = append(a.Checks, a.Checks[0])
+			req := extendableRequest()
+			for len(req.Checks) < protocol.MaxChecks { // fill a message
+				req.Checks = append(req.Checks, req.Checks[0])
 			}
-			asks = append(asks, a)
-			f.peer.Ask(a)
+			reqs = append(reqs, req)
+			f.peer.Send(req)
 		}
 		began := time.Now()
-		for i, a := range asks {
-			<-a.Finished()
-			if took, want := time.Since(began), time.Duration(i+1)*takes; a.Err != nil || took != want {
-				t.Errorf("request %d: %v after %v, want a response after %v", i, a.Err, took, want)
+		for i, req := range reqs {
+			<-req.Finished()
+			if took, want := time.Since(began), time.Duration(i+1)*takes; req.Err != nil || took != want {
+				t.Errorf("request %d: %v after %v, want a response after %v", i, req.Err, took, want)
 			}
 		}
 	})
@@ -99,23 +99,23 @@ func TestSlowPeerFallsSilent(t *testing.T) {
 	for _, talks := range []time.Duration{0, 2 * slowWait} {
 		synctest.Test(t, func(t *testing.T) {
 			f, heartbeat := newSlowPair(t, time.Second)
-			if a := sendControl(f.peer, time.Second); a.Err != nil {
-				t.Fatalf("control message: %v", a.Err)
+			if req := sendControl(f.peer, time.Second); req.Err != nil {
+				t.Fatalf("control message: %v", req.Err)
 			}
 			time.Sleep(time.Second)
 			heartbeat(talks, f.host.freeze)
 			took, err := f.forward(extendableRequest())
 			if !errors.Is(err, protocol.ErrPeerSilent) || took < max(talks, slowWait) || took > talks+slowWait+tick {
-				t.Errorf("Ask of a peer that talks for %v: %v after %v, want ErrPeerSilent %v later", talks, err, took, slowWait)
+				t.Errorf("Send of a peer that talks for %v: %v after %v, want ErrPeerSilent %v later", talks, err, took, slowWait)
 			}
 			if took, err := f.forward(extendableRequest()); !errors.Is(err, protocol.ErrPeerSilent) || took > 0 {
-				t.Errorf("next Ask of a peer that talks for %v: %v after %v, want ErrPeerSilent immediately", talks, err, took)
+				t.Errorf("next Send of a peer that talks for %v: %v after %v, want ErrPeerSilent immediately", talks, err, took)
 			}
 		})
 	}
 }
 
-// Ask.Most caps timeout extensions, after which the stuck stream fails fast. Requests without it do
+// Request.MaxWait caps timeout extensions, after which the stuck stream fails fast. Requests without it do
 // not trigger that earlier.
 func TestMaximumTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
@@ -123,20 +123,20 @@ func TestMaximumTimeout(t *testing.T) {
 		heartbeat(2*slowMaxWait, func() {})
 		first := extendableRequest()
 		began := time.Now()
-		f.peer.Ask(first)
+		f.peer.Send(first)
 		synctest.Wait()
 		for range 3 {
 			if took, err := f.forward(newRequest("k", slowWait)); !errors.Is(err, protocol.ErrPeerSilent) ||
 				took < slowWait || took > slowWait+tick {
-				t.Errorf("Ask without Most: %v after %v, want ErrPeerSilent after %v", err, took, slowWait)
+				t.Errorf("Send without Most: %v after %v, want ErrPeerSilent after %v", err, took, slowWait)
 			}
 		}
 		<-first.Finished()
 		if took := time.Since(began); !errors.Is(first.Err, protocol.ErrPeerSilent) || took < slowMaxWait || took > slowMaxWait+tick {
-			t.Errorf("Ask: %v after %v, want ErrPeerSilent after %v", first.Err, took, slowMaxWait)
+			t.Errorf("Send: %v after %v, want ErrPeerSilent after %v", first.Err, took, slowMaxWait)
 		}
 		if took, err := f.forward(extendableRequest()); !errors.Is(err, protocol.ErrPeerSilent) || took > 0 {
-			t.Errorf("next Ask: %v after %v, want ErrPeerSilent immediately", err, took)
+			t.Errorf("next Send: %v after %v, want ErrPeerSilent immediately", err, took)
 		}
 	})
 }

@@ -15,7 +15,7 @@ func (f *testPair) stallDuringRequest(ahead *atomic.Int64, stall time.Duration) 
 	f.t.Helper()
 	time.AfterFunc(checkInterval/2, func() { ahead.Add(int64(stall)) })
 	if _, err := f.forward(extendableRequest()); err != nil {
-		f.t.Fatalf("Ask: %v", err)
+		f.t.Fatalf("Send: %v", err)
 	}
 	synctest.Wait()
 }

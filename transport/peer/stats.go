@@ -14,48 +14,48 @@ import (
 // Stats has the counts of a Transport since New.
 type Stats struct {
 	// Requests that this node sent.
-	Batches uint64 // messages sent
-	Asks    uint64 // requests in them
-	Failed  uint64 // errors, excluding Expired
-	Full    uint64 // the part of Failed that found a full queue
-	Expired uint64 // timeouts
-	Late    uint64 // responses to finished requests
-	Opened  uint64 // streams, including reconnects
-	Peers   []LinkStats
+	Batches  uint64 // messages sent
+	Requests uint64 // requests in them
+	Failed   uint64 // errors, excluding Expired
+	Full     uint64 // the part of Failed that found a full queue
+	Expired  uint64 // timeouts
+	Late     uint64 // responses to finished requests
+	Opened   uint64 // streams, including reconnects
+	Peers    []LinkStats
 
 	MaxQueue int // Config.MaxQueue
 
 	// Requests that this node served.
-	Streams         int    // open now
-	Refused         uint64 // rejected connections and streams
-	BatchesAnswered uint64
-	AsksAnswered    uint64 // requests in them, including Invalid
-	Invalid         uint64 // malformed requests
+	Streams        int    // open now
+	Refused        uint64 // rejected connections and streams
+	BatchesServed  uint64
+	RequestsServed uint64 // requests in them, including Invalid
+	Invalid        uint64 // malformed requests
 }
 
 // LinkStats describes one lane (traffic class) to a peer. Unused lanes other than
 // protocol.LaneChecks are omitted.
 type LinkStats struct {
-	ID     ring.Member
-	Addr   string
-	Lane   protocol.Lane
-	Tells  bool   // carries control messages, not checks
-	State  string // idle, opening, open, lost or closed
-	Silent bool   // requests fail fast after timeouts
-	Queue  int    // queued requests
+	ID        ring.Member
+	Addr      string
+	Lane      protocol.Lane
+	IsControl bool   // carries control messages, not checks
+	State     string // idle, opening, open, lost or closed
+	Silent    bool   // requests fail fast after timeouts
+	Queue     int    // queued requests
 
-	Trips   Histogram // batch round trips, in seconds
-	Batches Histogram // requests in a batch
+	RoundTrips Histogram // batch round trips, in seconds
+	Batches    Histogram // requests in a batch
 }
 
 // Stats returns a non-atomic snapshot of the counts.
 func (t *Transport) Stats() Stats {
 	c := &t.count
 	s := Stats{
-		Batches: c.batches.Load(), Asks: c.requests.Load(), Failed: c.failed.Load(), Expired: c.expired.Load(),
+		Batches: c.batches.Load(), Requests: c.requests.Load(), Failed: c.failed.Load(), Expired: c.expired.Load(),
 		Late: c.late.Load(), Opened: c.opened.Load(), Full: c.full.Load(), MaxQueue: t.cfg.MaxQueue,
-		Streams: int(c.streams.Load()), Refused: c.rejected.Load(), BatchesAnswered: c.batchesServed.Load(),
-		AsksAnswered: c.requestsServed.Load(), Invalid: c.invalid.Load(),
+		Streams: int(c.streams.Load()), Refused: c.rejected.Load(), BatchesServed: c.batchesServed.Load(),
+		RequestsServed: c.requestsServed.Load(), Invalid: c.invalid.Load(),
 	}
 	for _, l := range *t.links.Load() {
 		if st := l.stats(); l.lane == protocol.LaneChecks || st.State != idle.String() {
@@ -69,9 +69,9 @@ func (l *link) stats() LinkStats {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return LinkStats{
-		ID: l.id, Addr: l.addr, Lane: l.lane, Tells: l.lane == protocol.LaneHeartbeats || l.lane == protocol.LaneMoves,
+		ID: l.id, Addr: l.addr, Lane: l.lane, IsControl: l.lane == protocol.LaneHeartbeats || l.lane == protocol.LaneMoves,
 		State: l.state.String(), Silent: l.silent && !l.keepsLateRequests(l.t.now()), Queue: l.queue.n,
-		Trips: l.rtts.read(), Batches: l.batches.read(),
+		RoundTrips: l.rtts.read(), Batches: l.batches.read(),
 	}
 }
 

@@ -57,20 +57,20 @@ func TestTCP(t *testing.T) {
 	var wg sync.WaitGroup
 	for i := range 64 {
 		wg.Go(func() {
-			a := newRequest(fmt.Sprint(i), 10*time.Second)
+			req := newRequest(fmt.Sprint(i), 10*time.Second)
 			for range 4 * i {
-				a.Checks = append(a.Checks, protocol.Check{Request: bucket.Request{Key: strings.Repeat("k", bucket.MaxKey)}})
+				req.Checks = append(req.Checks, protocol.Check{Request: bucket.Request{Key: strings.Repeat("k", bucket.MaxKey)}})
 			}
 			for range 20 {
-				if _, err := f.forward(a); err != nil {
-					t.Errorf("Ask: %v", err)
+				if _, err := f.forward(req); err != nil {
+					t.Errorf("Send: %v", err)
 				}
 			}
 		})
 	}
 	wg.Wait()
-	if s := f.b.Stats(); s.AsksAnswered != 64*20 {
-		t.Errorf("%d requests were served, want %d", s.AsksAnswered, 64*20)
+	if s := f.b.Stats(); s.RequestsServed != 64*20 {
+		t.Errorf("%d requests were served, want %d", s.RequestsServed, 64*20)
 	}
 }
 
@@ -80,11 +80,11 @@ func TestTCPCloseUnderLoad(t *testing.T) {
 	var once sync.Once
 	for i := range 64 {
 		wg.Go(func() {
-			a := newRequest(fmt.Sprint(i), 10*time.Second)
+			req := newRequest(fmt.Sprint(i), 10*time.Second)
 			for n := 0; ; n++ {
-				if _, err := f.forward(a); err != nil {
+				if _, err := f.forward(req); err != nil {
 					if !errors.Is(err, protocol.ErrPeerShutdown) {
-						t.Errorf("Ask: %v, want ErrPeerShutdown", err)
+						t.Errorf("Send: %v, want ErrPeerShutdown", err)
 					}
 					return
 				}
@@ -109,7 +109,7 @@ func TestTCPRefused(t *testing.T) {
 		_, err = f.forward(newRequest("k", 10*time.Second))
 	}
 	if !errors.Is(err, protocol.ErrPeerLost) || !errors.Is(err, syscall.ECONNREFUSED) {
-		t.Errorf("Ask of a closed peer: %v, want ErrPeerLost and ECONNREFUSED", err)
+		t.Errorf("Send of a closed peer: %v, want ErrPeerLost and ECONNREFUSED", err)
 	}
 }
 
@@ -125,16 +125,16 @@ func TestTLS(t *testing.T) {
 	server, client := certificates(t)
 	f, addr := startTCP(t, Config{ServerCredentials: server, ClientCredentials: client})
 	if _, err := f.forward(newRequest("k", 10*time.Second)); err != nil {
-		t.Errorf("Ask over TLS: %v", err)
+		t.Errorf("Send over TLS: %v", err)
 	}
 	plain := mustNew(t, Config{})
 	defer plain.Close()
 	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 	defer cancel()
-	if _, err := plain.Greet(ctx, addr); err == nil {
+	if _, err := plain.Handshake(ctx, addr); err == nil {
 		t.Error("Greet without TLS: no error")
 	}
-	if _, err := f.a.Greet(ctx, addr); err != nil {
+	if _, err := f.a.Handshake(ctx, addr); err != nil {
 		t.Errorf("Greet over TLS: %v", err)
 	}
 }

@@ -9,7 +9,7 @@ import (
 	"github.com/noriahq/noria/cluster/protocol"
 )
 
-// The alarm expires pending peer requests (Asks), using one timer for all of them.
+// The alarm expires pending peer requests, using one timer for all of them.
 
 func TestAlarmStopsWhenIdle(t *testing.T) {
 	for name, c := range map[string]struct {
@@ -29,15 +29,15 @@ func TestAlarmStopsWhenIdle(t *testing.T) {
 					defer f.a.alarm.timerMu.Unlock()
 					return f.a.alarm.wake != never
 				}
-				a := extendableRequest()
-				f.peer.Ask(a)
+				req := extendableRequest()
+				f.peer.Send(req)
 				if !isSet() {
 					t.Error("the timer is stopped while a request waits")
 				}
 				c.interrupt(f)
-				<-a.Finished()
-				if set := isSet(); set || !errors.Is(a.Err, c.want) {
-					t.Errorf("timer set = %t after a request that ended with %v, want false and %v", set, a.Err, c.want)
+				<-req.Finished()
+				if set := isSet(); set || !errors.Is(req.Err, c.want) {
+					t.Errorf("timer set = %t after a request that ended with %v, want false and %v", set, req.Err, c.want)
 				}
 				time.Sleep(checkInterval) // lets the peer's handler return
 			})

@@ -183,7 +183,7 @@ func (t *Transport) identity(ctx context.Context) (*identity, error) {
 // provides this node's identity.
 //
 // If nothing listens at addr, request errors wrap protocol.ErrPeerLost and syscall.ECONNREFUSED. A
-// locally invalid request fails unsent with protocol.ErrAskInvalid. One that the peer rejects has
+// locally invalid request fails unsent with protocol.ErrInvalidRequest. One that the peer rejects has
 // no error, but the response status Invalid.
 func (t *Transport) Peer(id ring.Member, addr string) protocol.Peer {
 	p := newLaneSet(t, id, addr)
@@ -230,8 +230,8 @@ func (t *Transport) start(f func()) bool {
 	return true
 }
 
-// Greet implements protocol.Transport.
-func (t *Transport) Greet(ctx context.Context, addr string) (protocol.Hello, error) {
+// Handshake implements protocol.Transport.
+func (t *Transport) Handshake(ctx context.Context, addr string) (protocol.Hello, error) {
 	var hello protocol.Hello
 	err := t.withConn(ctx, addr, func(ctx context.Context, c peerpb.PeerClient) error {
 		var p peer.Peer

@@ -64,7 +64,7 @@ func mustMarshal(t *testing.T, m proto.Message) []byte {
 }
 
 func TestUnknownResponseFieldIsSkippedUnlessRequired(t *testing.T) {
-	for number, want := range map[protowire.Number]error{999: nil, 1000: protocol.ErrAskInvalid} {
+	for number, want := range map[protowire.Number]error{999: nil, 1000: protocol.ErrInvalidRequest} {
 		for op, response := range map[protocol.Op]*peerpb.Answer{
 			protocol.OpReset:  withField(&peerpb.Answer{}, number),
 			protocol.OpTake:   {Decisions: []*peerpb.Decision{withField(&peerpb.Decision{}, number)}},
@@ -73,11 +73,11 @@ func TestUnknownResponseFieldIsSkippedUnlessRequired(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				f := newTestPair(t, Config{}, allowAll{})
 				f.useFaultyPeer(&peerpb.Frame{Seq: 1, Answers: []*peerpb.Answer{response}})
-				a := newRequest("k", time.Second)
-				a.Op = op
-				_, err := f.forward(a)
-				if !errors.Is(err, want) || err != nil && !strings.Contains(err.Error(), requiredFieldText) || a.Unsent {
-					t.Errorf("%v with field %d: %v (unsent: %t), want %v", op, number, err, a.Unsent, want)
+				req := newRequest("k", time.Second)
+				req.Op = op
+				_, err := f.forward(req)
+				if !errors.Is(err, want) || err != nil && !strings.Contains(err.Error(), requiredFieldText) || req.Unsent {
+					t.Errorf("%v with field %d: %v (unsent: %t), want %v", op, number, err, req.Unsent, want)
 				}
 				synctest.Wait()
 				if got := f.a.Stats().Opened; got != 1 {

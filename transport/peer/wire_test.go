@@ -32,28 +32,28 @@ var (
 	anyName   = rapid.SampledFrom([]ring.Member{"", "a", "b", "node-c.example:7947"})
 )
 
-var anyRequest = rapid.Custom(func(t *rapid.T) protocol.Ask {
-	a := protocol.Ask{
-		Op:     rapid.SampledFrom([]protocol.Op{0, 1, 2, 3, 4, 5, 6, 7, 9, 10, 15}).Draw(t, "op"),
-		Epoch:  rapid.Uint64().Draw(t, "epoch"),
-		Holder: anyName.Draw(t, "holder"),
-		Hop:    rapid.Uint8().Draw(t, "hop"),
-		Wait:   time.Duration(rapid.Int64Min(1).Draw(t, "wait")),
-		Hold:   rapid.Uint64().Draw(t, "hold"),
-		Rest:   anyAmount.Draw(t, "rest"),
-		Back:   anyAmount.Draw(t, "back"),
-		Lease:  time.Duration(anyAmount.Draw(t, "lease")),
-		Ticket: rapid.Uint64().Draw(t, "ticket"),
-		Serial: rapid.Uint64().Draw(t, "serial"),
+var anyRequest = rapid.Custom(func(t *rapid.T) protocol.Request {
+	req := protocol.Request{
+		Op:       rapid.SampledFrom([]protocol.Op{0, 1, 2, 3, 4, 5, 6, 7, 9, 10, 15}).Draw(t, "op"),
+		Epoch:    rapid.Uint64().Draw(t, "epoch"),
+		Holder:   anyName.Draw(t, "holder"),
+		Hop:      rapid.Uint8().Draw(t, "hop"),
+		Wait:     time.Duration(rapid.Int64Min(1).Draw(t, "wait")),
+		Hold:     rapid.Uint64().Draw(t, "hold"),
+		Kept:     anyAmount.Draw(t, "rest"),
+		Returned: anyAmount.Draw(t, "back"),
+		Lease:    time.Duration(anyAmount.Draw(t, "lease")),
+		Ticket:   rapid.Uint64().Draw(t, "ticket"),
+		Serial:   rapid.Uint64().Draw(t, "serial"),
 
 		Borrower: anyText.Draw(t, "borrower"),
 	}
-	if a.Op == protocol.OpTell {
-		a.Body = rapid.SliceOfN(rapid.Byte(), 1, 300).Draw(t, "body")
+	if req.Op == protocol.OpCoreMessage {
+		req.Body = rapid.SliceOfN(rapid.Byte(), 1, 300).Draw(t, "body")
 	} else {
-		a.Checks = rapid.SliceOfN(anyCheck, 1, 5).Draw(t, "checks")
+		req.Checks = rapid.SliceOfN(anyCheck, 1, 5).Draw(t, "checks")
 	}
-	return a
+	return req
 })
 
 var anyCheck = rapid.Custom(func(t *rapid.T) protocol.Check {
@@ -105,48 +105,48 @@ var anyDecision = rapid.Custom(func(t *rapid.T) bucket.Decision {
 })
 
 // anyCompletedRequest has a valid response from b.
-var anyCompletedRequest = rapid.Custom(func(t *rapid.T) protocol.Ask {
-	a := anyRequest.Draw(t, "ask")
-	a.Answer = protocol.Answer{
-		Status: protocol.AnswerStatus(rapid.IntRange(0, 2).Draw(t, "status")),
+var anyCompletedRequest = rapid.Custom(func(t *rapid.T) protocol.Request {
+	req := anyRequest.Draw(t, "ask")
+	req.Response = protocol.Response{
+		Status: protocol.ResponseStatus(rapid.IntRange(0, 2).Draw(t, "status")),
 		Term:   protocol.Term(rapid.Uint64().Draw(t, "term")), Epoch: rapid.Uint64().Draw(t, "epoch"),
-		Ticket: rapid.Uint64().Draw(t, "ticket"), Denying: rapid.Bool().Draw(t, "denying"),
+		Ticket: rapid.Uint64().Draw(t, "ticket"), MayCacheDenial: rapid.Bool().Draw(t, "denying"),
 		PendingCharges: anyAmount.Draw(t, "pending_charges"), MayRefund: rapid.Bool().Draw(t, "may_refund"),
 		Failure: protocol.ReplicaFailure(rapid.IntRange(0, 2).Draw(t, "failure")),
 	}
-	if body := rapid.SliceOfN(rapid.Byte(), 0, 300).Draw(t, "body"); a.Op == protocol.OpTell && len(body) > 0 {
-		a.Answer.Body = body
+	if body := rapid.SliceOfN(rapid.Byte(), 0, 300).Draw(t, "body"); req.Op == protocol.OpCoreMessage && len(body) > 0 {
+		req.Response.Body = body
 	}
-	switch a.Answer.Status {
+	switch req.Response.Status {
 	case protocol.Decided:
-		a.Answer.Held, a.Answer.Next = anyAmount.Draw(t, "held"), anyAmount.Draw(t, "next")
-		a.Answer.Lease = time.Duration(anyAmount.Draw(t, "lent for"))
-		a.Answer.Holder = rapid.SampledFrom([]ring.Member{"b", "c"}).Draw(t, "holder")
-		for i := range a.Checks {
-			if hasDecisions(a.Op) {
-				a.Checks[i].Decision = anyDecision.Draw(t, "decision")
+		req.Response.Leased, req.Response.SetAside = anyAmount.Draw(t, "held"), anyAmount.Draw(t, "next")
+		req.Response.Lease = time.Duration(anyAmount.Draw(t, "lent for"))
+		req.Response.Holder = rapid.SampledFrom([]ring.Member{"b", "c"}).Draw(t, "holder")
+		for i := range req.Checks {
+			if hasDecisions(req.Op) {
+				req.Checks[i].Decision = anyDecision.Draw(t, "decision")
 			}
-			if a.Op == protocol.OpSettle {
-				a.Checks[i].Settled = bucket.Settled{
+			if req.Op == protocol.OpSettle {
+				req.Checks[i].Settled = bucket.Settled{
 					Known: rapid.Bool().Draw(t, "known"), Reserved: anyAmount.Draw(t, "reserved"), Charged: anyAmount.Draw(t, "charged"),
 				}
 			}
 		}
 	case protocol.NotHolder:
-		a.Answer.Holder = anyName.Draw(t, "holder")
+		req.Response.Holder = anyName.Draw(t, "holder")
 	case protocol.Invalid:
-		a.Answer.Reason = anyText.Draw(t, "reason")
-		a.Answer.Flaw = protocol.Flaw(rapid.Uint8().Draw(t, "flaw"))
+		req.Response.Reason = anyText.Draw(t, "reason")
+		req.Response.Code = protocol.ErrorCode(rapid.Uint8().Draw(t, "flaw"))
 	}
-	return a
+	return req
 })
 
-func requestToProto(a *protocol.Ask) *peerpb.Ask {
+func requestToProto(req *protocol.Request) *peerpb.Ask {
 	p := &peerpb.Ask{
-		Op: peerpb.Op(a.Op), Epoch: a.Epoch, Holder: string(a.Holder), Hop: uint32(a.Hop), WaitNs: int64(a.Wait), Hold: a.Hold,
-		Body: a.Body, Rest: a.Rest, Back: a.Back, LeaseNs: int64(a.Lease), Ticket: a.Ticket, Serial: a.Serial, Borrower: a.Borrower,
+		Op: peerpb.Op(req.Op), Epoch: req.Epoch, Holder: string(req.Holder), Hop: uint32(req.Hop), WaitNs: int64(req.Wait), Hold: req.Hold,
+		Body: req.Body, Rest: req.Kept, Back: req.Returned, LeaseNs: int64(req.Lease), Ticket: req.Ticket, Serial: req.Serial, Borrower: req.Borrower,
 	}
-	for _, c := range a.Checks {
+	for _, c := range req.Checks {
 		r := c.Request
 		p.Checks = append(p.Checks, &peerpb.Check{
 			Partition: uint32(c.Partition), Term: uint64(c.Term), Key: r.Key, Cost: r.Cost, Id: r.ID,
@@ -163,15 +163,15 @@ func requestToProto(a *protocol.Ask) *peerpb.Ask {
 	return p
 }
 
-func requestFromProto(p *peerpb.Ask) protocol.Ask {
-	a := protocol.Ask{
+func requestFromProto(p *peerpb.Ask) protocol.Request {
+	req := protocol.Request{
 		Op: protocol.Op(p.Op), Epoch: p.Epoch, Holder: ring.Member(p.Holder), Hop: uint8(p.Hop), Wait: time.Duration(p.WaitNs),
-		Hold: p.Hold, Body: p.Body, Rest: p.Rest, Back: p.Back, Lease: time.Duration(p.LeaseNs),
+		Hold: p.Hold, Body: p.Body, Kept: p.Rest, Returned: p.Back, Lease: time.Duration(p.LeaseNs),
 		Ticket: p.Ticket, Serial: p.Serial, Borrower: p.Borrower,
 	}
 	for _, c := range p.Checks {
 		l := c.GetLimit()
-		a.Checks = append(a.Checks, protocol.Check{
+		req.Checks = append(req.Checks, protocol.Check{
 			Partition: ring.Partition(c.Partition), Term: protocol.Term(c.Term), Outcome: bucket.Outcome(c.Outcome),
 			BlockFor: time.Duration(c.BlockForNs), Renew: time.Duration(c.RenewNs), AllPartitions: c.AllPartitions,
 			Request: bucket.Request{
@@ -186,28 +186,28 @@ func requestFromProto(p *peerpb.Ask) protocol.Ask {
 			},
 		})
 	}
-	return a
+	return req
 }
 
-func responseToProto(a *protocol.Ask) *peerpb.Answer {
+func responseToProto(req *protocol.Request) *peerpb.Answer {
 	p := &peerpb.Answer{
-		Status: peerpb.Status(a.Answer.Status), Holder: string(a.Answer.Holder), Term: uint64(a.Answer.Term), Epoch: a.Answer.Epoch,
-		Reason: a.Answer.Reason, Flaw: uint32(a.Answer.Flaw), Body: a.Answer.Body, Held: a.Answer.Held, Next: a.Answer.Next,
-		LeaseNs: int64(a.Answer.Lease), Ticket: a.Answer.Ticket, Denying: a.Answer.Denying,
-		Failure: peerpb.ReplicaFailure(a.Answer.Failure), PendingCharges: a.Answer.PendingCharges, MayRefund: a.Answer.MayRefund,
+		Status: peerpb.Status(req.Response.Status), Holder: string(req.Response.Holder), Term: uint64(req.Response.Term), Epoch: req.Response.Epoch,
+		Reason: req.Response.Reason, Flaw: uint32(req.Response.Code), Body: req.Response.Body, Held: req.Response.Leased, Next: req.Response.SetAside,
+		LeaseNs: int64(req.Response.Lease), Ticket: req.Response.Ticket, Denying: req.Response.MayCacheDenial,
+		Failure: peerpb.ReplicaFailure(req.Response.Failure), PendingCharges: req.Response.PendingCharges, MayRefund: req.Response.MayRefund,
 	}
-	if a.Answer.Status == protocol.Decided && a.Answer.Holder == "b" {
+	if req.Response.Status == protocol.Decided && req.Response.Holder == "b" {
 		p.Holder = ""
 	}
-	if a.Answer.Status == protocol.Decided && a.Op == protocol.OpSettle {
-		for _, c := range a.Checks {
+	if req.Response.Status == protocol.Decided && req.Op == protocol.OpSettle {
+		for _, c := range req.Checks {
 			p.Settled = append(p.Settled, &peerpb.Settled{Known: c.Settled.Known, Reserved: c.Settled.Reserved, Charged: c.Settled.Charged})
 		}
 	}
-	if a.Answer.Status != protocol.Decided || !hasDecisions(a.Op) {
+	if req.Response.Status != protocol.Decided || !hasDecisions(req.Op) {
 		return p
 	}
-	for _, c := range a.Checks {
+	for _, c := range req.Checks {
 		d := c.Decision
 		p.Decisions = append(p.Decisions, &peerpb.Decision{
 			Allowed: d.Allowed, Degraded: d.Degraded, Source: peerpb.Source(d.Source), Remaining: d.Remaining,
@@ -221,18 +221,18 @@ func responseToProto(a *protocol.Ask) *peerpb.Answer {
 func TestRequestCodecMatchesGenerated(t *testing.T) {
 	testtier.Slow(t)
 	rapid.Check(t, func(t *rapid.T) {
-		asks := rapid.SliceOfN(anyRequest, 1, 4).Draw(t, "asks")
+		reqs := rapid.SliceOfN(anyRequest, 1, 4).Draw(t, "asks")
 		seq := rapid.Uint64Min(1).Draw(t, "seq")
 		got, want := appendSeq(nil, seq), &peerpb.Frame{Seq: seq}
-		for i := range asks {
-			got = appendRequest(got, &asks[i], asks[i].Wait)
-			want.Asks = append(want.Asks, requestToProto(&asks[i]))
-			if size, err := maxEncodedSize(&asks[i]); err != nil || size < proto.Size(want.Asks[i])+4 {
+		for i := range reqs {
+			got = appendRequest(got, &reqs[i], reqs[i].Wait)
+			want.Asks = append(want.Asks, requestToProto(&reqs[i]))
+			if size, err := maxEncodedSize(&reqs[i]); err != nil || size < proto.Size(want.Asks[i])+4 {
 				t.Errorf("maxEncodedSize: %d bytes, %v, want at least %d", size, err, proto.Size(want.Asks[i])+4)
 			}
 		}
 		if diff := cmp.Diff(got, marshal(t, want)); diff != "" {
-			t.Fatalf("bytes of %+v (-got +generated):\n%s", asks, diff)
+			t.Fatalf("bytes of %+v (-got +generated):\n%s", reqs, diff)
 		}
 		var f frame
 		r := responder{me: &identity{self: helloOf("b"), handler: allowAll{}}}
@@ -242,7 +242,7 @@ func TestRequestCodecMatchesGenerated(t *testing.T) {
 		if err := r.decode(f.requests); err != nil || len(r.bad) > 0 {
 			t.Fatalf("decode: %v, %v", err, r.bad)
 		}
-		if diff := cmp.Diff(r.requests, asks, ignoreDone, cmpopts.EquateEmpty()); diff != "" {
+		if diff := cmp.Diff(r.requests, reqs, ignoreDone, cmpopts.EquateEmpty()); diff != "" {
 			t.Errorf("requests read back (-got +want):\n%s", diff)
 		}
 	})
@@ -260,9 +260,9 @@ func TestResponseCodecMatchesGenerated(t *testing.T) {
 			t.Fatalf("split: %v", err)
 		}
 		got := cloneRequest(&want)
-		got.Answer = protocol.Answer{Reason: "an older answer"}
+		got.Response = protocol.Response{Reason: "an older answer"}
 		for i := range got.Checks {
-			if got.Op == protocol.OpTake && want.Answer.Status == protocol.Decided {
+			if got.Op == protocol.OpTake && want.Response.Status == protocol.Decided {
 				got.Checks[i].Decision = bucket.Decision{Degraded: true, Node: "old"}
 			}
 		}
@@ -308,25 +308,25 @@ func marshal(t *rapid.T, m proto.Message) []byte {
 func TestGoldenFrames(t *testing.T) {
 	req := newRequest("tenant/42", 50*time.Millisecond)
 	req.Epoch, req.Hold, req.Checks[0].Term = 0x0102030405060708, 300, 5
-	req.Answer = protocol.Answer{Holder: "b", Term: 5, Epoch: 9}
+	req.Response = protocol.Response{Holder: "b", Term: 5, Epoch: 9}
 	req.Checks[0].Decision = bucket.Decision{RetryAfter: bucket.Never, ResetAfter: time.Second}
 	lent := newRequest("tenant/42", 50*time.Millisecond)
-	lent.Op, lent.Hold, lent.Rest, lent.Back = protocol.OpLend, 301, 7, 2
-	lent.Answer = protocol.Answer{Holder: "b", Term: 5, Held: 400, Next: 30}
+	lent.Op, lent.Hold, lent.Kept, lent.Returned = protocol.OpLend, 301, 7, 2
+	lent.Response = protocol.Response{Holder: "b", Term: 5, Leased: 400, SetAside: 30}
 	control := newControl([]byte("what one core says"), 50*time.Millisecond)
-	control.Answer = protocol.Answer{Holder: "b", Body: []byte("what the other does")}
+	control.Response = protocol.Response{Holder: "b", Body: []byte("what the other does")}
 	settled := newRequest("tenant/42", 50*time.Millisecond)
 	settled.Op, settled.Checks[0].Request.ID, settled.Checks[0].Request.Reserve = protocol.OpSettle, "req-1", time.Second
-	settled.Answer, settled.Checks[0].Settled = protocol.Answer{Holder: "b", Term: 5}, bucket.Settled{Known: true, Reserved: 300, Charged: 7}
+	settled.Response, settled.Checks[0].Settled = protocol.Response{Holder: "b", Term: 5}, bucket.Settled{Known: true, Reserved: 300, Charged: 7}
 	banned := newRequest("login/ann", 50*time.Millisecond)
 	banned.Checks[0].Request.Limit = bucket.Limit{
 		Window: bucket.Sliding, Burst: 5, Per: time.Minute, Ban: bucket.Ban{First: time.Second, Max: time.Hour},
 	}
-	banned.Answer, banned.Checks[0].Decision = protocol.Answer{Holder: "b"}, bucket.Decision{Banned: true, RetryAfter: time.Second}
+	banned.Response, banned.Checks[0].Decision = protocol.Response{Holder: "b"}, bucket.Decision{Banned: true, RetryAfter: time.Second}
 	counted, blocked := cloneRequest(settled), cloneRequest(req)
 	counted.Checks[0].Outcome = bucket.Counted
 	blocked.Op, blocked.Checks[0].BlockFor = protocol.OpBlock, time.Minute
-	moved := &protocol.Ask{Answer: protocol.Answer{Status: protocol.NotHolder, Holder: "c", Term: 6}}
+	moved := &protocol.Request{Response: protocol.Response{Status: protocol.NotHolder, Holder: "c", Term: 6}}
 	hello := helloOf("a")
 	hello.Protocol = 4 // the recorded bytes must not follow the current version
 	frames := [][]byte{
@@ -454,21 +454,21 @@ func FuzzAnswers(f *testing.F) {
 		if fr.split(b) != nil || len(fr.responses) == 0 {
 			return
 		}
-		a := newRequest("k", time.Second)
-		a.Checks = append(a.Checks, a.Checks[0])
+		req := newRequest("k", time.Second)
+		req.Checks = append(req.Checks, req.Checks[0])
 		if len(b)%2 == 0 {
-			a = newControl([]byte("tell"), time.Second)
+			req = newControl([]byte("tell"), time.Second)
 		} else if len(b)%3 == 0 {
-			a.Op = protocol.OpSettle
+			req.Op = protocol.OpSettle
 		}
-		if decodeResponse(fr.responses[0], a, "b") != nil {
+		if decodeResponse(fr.responses[0], req, "b") != nil {
 			return
 		}
 		var want peerpb.Answer
 		if err := proto.Unmarshal(fr.responses[0], &want); err != nil {
 			t.Fatalf("the generated code rejects a response that decodeResponse accepts: %v", err)
 		}
-		got := responseToProto(a)
+		got := responseToProto(req)
 		want.Flaw = min(want.Flaw, 255) // unknown error codes must not wrap to known ones
 		want.Failure = peerpb.ReplicaFailure(min(uint32(want.Failure), uint32(protocol.JournalFailed)))
 		if want.Status == 0 && want.Holder == "b" {

@@ -42,7 +42,7 @@ func (s localLimiter) CheckAll(_ context.Context, rs []bucket.Request) (bucket.D
 }
 
 func (s localLimiter) GiveBack(_ context.Context, r bucket.Request) (bucket.Decision, error) {
-	_, d, err := s.buckets.Give(0, 0, &r)
+	_, d, err := s.buckets.Credit(0, 0, &r)
 	d.Node = "example"
 	return d, err
 }

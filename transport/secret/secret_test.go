@@ -102,8 +102,8 @@ func TestApplyKeepsOwnSettings(t *testing.T) {
 // acceptAll is a node that accepts every peer.
 type acceptAll struct{}
 
-func (acceptAll) Hello(protocol.Hello) error         { return nil }
-func (acceptAll) Answer(ring.Member, []protocol.Ask) {}
+func (acceptAll) Hello(protocol.Hello) error             { return nil }
+func (acceptAll) Handle(ring.Member, []protocol.Request) {}
 
 // servePeer runs a transport on a new host of network.
 func servePeer(t *testing.T, network *clustertest.Net, creds credentials.TransportCredentials) (*peer.Transport, protocol.Endpoint) {
@@ -140,7 +140,7 @@ func tryPeerPort(t *testing.T, client, server credentials.TransportCredentials) 
 	node, at := servePeer(t, network, server)
 	_, target := servePeer(t, network, mustDerive(t, first+" "+second, Use).peers)
 	node.Peer(target.ID, target.Addr)
-	_, errs["greet"] = caller.Greet(ctx, at.Addr)
+	_, errs["greet"] = caller.Handshake(ctx, at.Addr)
 	_, errs["stream"] = caller.Probe(ctx, at, protocol.Endpoint{})
 	_, errs["relay"] = caller.Probe(ctx, target, at)
 	conn, err := grpc.NewClient("passthrough:///"+at.Addr, grpc.WithTransportCredentials(client),

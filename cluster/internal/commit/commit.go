@@ -77,7 +77,7 @@ func (w *waiter) retry(at bucket.Instant) {
 // awaitsMerge reports whether w, which has lost its partition, is in a copy that was set aside after a
 // split brain. The merge will add its charge, so a retry is free only once the holder has its ID.
 func (w *waiter) awaitsMerge(n *core.Core) bool {
-	return w.ID != "" && !w.FailsFast && n.IsUnsaved(w.Partition)
+	return w.ID != "" && !w.FailsFast && n.IsUnmerged(w.Partition)
 }
 
 func (w *waiter) nextRetry(now bucket.Instant) bucket.Instant {

@@ -12,7 +12,7 @@ import (
 // startJoining starts nodes that know that the cluster is bootstrapped.
 func (tc *testCluster) startJoining(ids ...ring.Member) {
 	for _, id := range ids {
-		tc.start(id, false).HearAllHeld()
+		tc.start(id, false).ObserveAllHeld()
 	}
 }
 
@@ -20,7 +20,7 @@ func newBootstrappedCluster(t *testing.T, ids ...ring.Member) *testCluster {
 	t.Helper()
 	tc := newTestCluster(t, ids...)
 	for _, c := range tc.cores {
-		c.HearAllHeld()
+		c.ObserveAllHeld()
 	}
 	return tc
 }
@@ -105,8 +105,8 @@ func TestRestartedNodeInheritsVote(t *testing.T) {
 	delete(tc.cores, "b")
 	tc.setMembers("a")
 	tc.settle()
-	tc.cores["a"].Gone(tc.now, Run{ID: "z", Boot: 1}) // c hears of z and b in its first reply
-	tc.drop = func(from, _ ring.Member, m *Message) bool { return from == "a" || m.Kind != Beat }
+	tc.cores["a"].MarkExited(tc.now, Incarnation{ID: "z", Boot: 1}) // c hears of z and b in its first reply
+	tc.drop = func(from, _ ring.Member, m *Message) bool { return from == "a" || m.Kind != Heartbeat }
 	tc.startJoining("c")
 	tc.setMembers("a", "c")
 	tc.settle()
@@ -139,7 +139,7 @@ func TestAdmissionWithoutVoters(t *testing.T) {
 		}
 		for _, n := range tc.cores {
 			if c.isGone {
-				n.Gone(tc.now, Run{ID: "a", Boot: 1})
+				n.MarkExited(tc.now, Incarnation{ID: "a", Boot: 1})
 			}
 		}
 		tc.settle()
@@ -169,7 +169,7 @@ func TestRestartWhileVoterIsMissing(t *testing.T) {
 		}
 		delete(tc.cores, "b")
 		tc.setMembers(rest...)
-		tc.cores["a"].Gone(tc.now, Run{ID: "b", Boot: 1})
+		tc.cores["a"].MarkExited(tc.now, Incarnation{ID: "b", Boot: 1})
 		tc.settle()
 		delete(tc.cores, "c")
 		tc.setMembers("a")
@@ -193,7 +193,7 @@ func TestSingleNodeServesUntilFenceAfterLearningOfPeer(t *testing.T) {
 	tc := newTestCluster(t)
 	a := tc.start("a", false)
 	tc.setMembers("a")
-	a.roster.MarkMissing(tc.now, []quorum.Run{{ID: "b", Boot: 1}}, true)
+	a.roster.MarkMissing(tc.now, []quorum.Incarnation{{ID: "b", Boot: 1}}, true)
 	tc.advance(a.Fence - a.Config.Tick)
 	if a.stats.counts.Fenced > 0 {
 		t.Error("a has stopped deciding before gossip could report b")

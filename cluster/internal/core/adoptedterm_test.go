@@ -24,7 +24,7 @@ func TestHolderCollectsSpendOfTermLearnedFromThirdMember(t *testing.T) {
 	tc.split(others, []ring.Member{"b"})
 	tc.setMembers(others...)
 	for _, id := range others {
-		tc.cores[id].Gone(tc.now, Run{ID: "b", Boot: 1})
+		tc.cores[id].MarkExited(tc.now, Incarnation{ID: "b", Boot: 1})
 	}
 	tc.advance(200 * time.Millisecond)
 	var contested []int

@@ -61,8 +61,8 @@ func (tc *loadedCluster) start(id ring.Member, founder bool) *Core {
 		return s
 	}
 	c, err := New(Config{
-		Founder: founder, Self: id, Boot: 1, Store: newStore(), Replicas: newStore(), Saved: newStore(),
-		Partitions: loadedPartitions, Pace: 1 << 30,
+		MayBootstrap: founder, Self: id, Boot: 1, Store: newStore(), Replicas: newStore(), Saved: newStore(),
+		Partitions: loadedPartitions, MoveRate: 1 << 30,
 	})
 	if err != nil {
 		tc.t.Fatal(err)
@@ -176,7 +176,7 @@ func TestFailoverIsIncremental(t *testing.T) {
 	testtier.Slow(t)
 	tc := newLoadedCluster(t, 1, "a", "b", "c")
 	a, waiting := tc.cores["a"], tc.crashThird()
-	if rest := a.Rest(tc.now); rest > time.Millisecond {
+	if rest := a.NextTick(tc.now); rest > time.Millisecond {
 		t.Errorf("a rests for %v while orphans wait, want at most 1ms", rest)
 	}
 	last := ring.Partition(waiting[len(waiting)-1])
@@ -315,7 +315,7 @@ func TestSavedStateMergeIsIncremental(t *testing.T) {
 	saved := tc.restart("b")
 	delete(tc.cores, "b")
 	tc.restart("a").Epoch = time.Unix(2*eraZero, 0) // so that its terms show that it lacks b's buckets
-	tc.cores["a"].HearAllHeld()
+	tc.cores["a"].ObserveAllHeld()
 	tc.setMembers("a")
 	tc.run()
 	tc.cores["b"] = saved
@@ -333,7 +333,7 @@ func TestSavedStateMergeIsIncremental(t *testing.T) {
 func (tc *loadedCluster) restart(id ring.Member) *Core {
 	tc.t.Helper()
 	was := tc.cores[id]
-	c := tc.start(id, was.Founder)
+	c := tc.start(id, was.MayBootstrap)
 	for p := range ring.Partition(loadedPartitions) {
 		parcels, _ := was.Save(tc.now, p)
 		for _, msg := range Messages(parcels) {

@@ -20,11 +20,11 @@ type backoff struct {
 }
 
 // backOff records the outcome of o, and sets when m's queues may resume.
-func (m *member) backOff(now bucket.Instant, o Out, isAnswered bool, config *Config) {
+func (m *member) backOff(now bucket.Instant, o Envelope, isAnswered bool, config *Config) {
 	b, kind := &m.backoff, o.Msg.Kind
 	switch {
 	case isAnswered:
-		b.rtt = min(now.Sub(o.Sent), config.Call)
+		b.rtt = min(now.Sub(o.Sent), config.GatewayHeartbeat)
 		if b.failures > 0 && o.Sent >= b.failedAt {
 			b.failures, m.resumeAt = 0, min(m.resumeAt, b.failedAt+bucket.Instant(config.Retry))
 		}

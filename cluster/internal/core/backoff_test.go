@@ -105,7 +105,7 @@ func TestFirstFailedRoundAddsNoPause(t *testing.T) {
 		a.claim.agreedEpoch = a.epoch // use up this view's early claim
 		for range 2 * rounds {
 			a.Tick(tc.now)
-			i := slices.IndexFunc(a.out, func(o Out) bool { return o.Msg.Kind == Claim })
+			i := slices.IndexFunc(a.out, func(o Envelope) bool { return o.Msg.Kind == Claim })
 			if i < 0 {
 				t.Fatal("a pauses after its first failed round")
 			}

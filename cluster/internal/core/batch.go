@@ -52,8 +52,8 @@ func (c *SyncChange) Keeper(n *Core) (keeper ring.Member, ok bool) {
 // caller sends Out and passes the result to Done. Until then, Ticks skip the keys that have holds
 // or reservations in it.
 type Batch struct {
-	Out Out    // Msg is nil without a keeper
-	Has []bool // whether each change fit; the first always does
+	Out Envelope // Msg is nil without a keeper
+	Has []bool   // whether each change fit; the first always does
 }
 
 // NewBatch journals one or more changes and returns their Batch. Keeper must just have returned the
@@ -123,7 +123,7 @@ type batchBuilder struct {
 	parcels  []Parcel // one per partition; the heir would treat a second as out of order
 	size     int
 	notices  *awaitedNotice   // handoffs that a quorum must know of before the batch is confirmed
-	withheld []ring.Partition // see Out
+	withheld []ring.Partition // see Envelope
 }
 
 // addKey adds one key's changes, and reports whether the key fit.
@@ -180,9 +180,9 @@ func (b *batchBuilder) addParcel(pl *Parcel) bool {
 }
 
 // finish journals the batch and returns its message.
-func (b *batchBuilder) finish() Out {
+func (b *batchBuilder) finish() Envelope {
 	if len(b.parcels) == 0 && b.notices == nil && b.withheld == nil {
-		return Out{}
+		return Envelope{}
 	}
 	n, formerOnly := b.core, false
 	var all []store.Change
@@ -198,11 +198,11 @@ func (b *batchBuilder) finish() Out {
 	n.recorder.recordChanges(all, n.seq, n.seq)
 	if b.keeper == nil {
 		n.feed.confirm(all)
-		return Out{}
+		return Envelope{}
 	}
 	msg := &Message{Kind: Replicate, Boot: n.Boot, Epoch: n.epoch, Round: n.seq, Awaited: true, Parts: b.parcels}
 	n.feed.countUnconfirmed(msg)
-	out := Out{To: b.keeper.id, Boot: b.keeper.boot, Msg: msg, Sent: b.now, uncounted: true, formerOnly: formerOnly, notices: b.notices}
+	out := Envelope{To: b.keeper.id, Boot: b.keeper.boot, Msg: msg, Sent: b.now, uncounted: true, formerOnly: formerOnly, notices: b.notices}
 	if b.withheld != nil {
 		out.withheld = new(b.withheld)
 	}

@@ -18,7 +18,7 @@ func reserveSync(tc *testCluster, c *Core, key string, number int) *SyncChange {
 	p, id := heldBy(c), fmt.Sprintf("%0*d", bucket.MaxID, number)
 	r := &bucket.Request{Key: key, Limit: bucket.Limit{Burst: 1 << 30}, Cost: 10, ID: id, Reserve: time.Minute, Durability: bucket.Sync}
 	if _, err := c.Store.TakeFor(tc.now, []store.Item{{Partition: p, Request: r}},
-		store.Attempt{Asker: 1, Number: uint64(number + 1)}); err != nil {
+		store.Attempt{Coordinator: 1, Number: uint64(number + 1)}); err != nil {
 		tc.t.Fatal(err)
 	}
 	return &SyncChange{Partition: ring.Partition(p), Key: key, ID: id}
@@ -103,7 +103,7 @@ func TestTicksSkipBatchKeysUnlessLate(t *testing.T) {
 // Otherwise a retry after a failover would be free.
 func TestRefundFreesIDAtHeir(t *testing.T) {
 	tc := newTestCluster(t, "a", "b")
-	a, by := tc.cores["a"], store.Attempt{Asker: 1, Number: 1}
+	a, by := tc.cores["a"], store.Attempt{Coordinator: 1, Number: 1}
 	p, r := heldBy(a), &bucket.Request{Key: "k", Limit: bucket.Limit{Burst: 10}, Cost: 1, ID: "r", Durability: bucket.Sync}
 	replicate := func(err error, lowers bool, expected int) {
 		tc.deliver("a", NewBatch(a, tc.now, []*SyncChange{{Partition: ring.Partition(p), Key: "k", ID: "r", Lowers: lowers}}).Out)

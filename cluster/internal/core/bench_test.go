@@ -62,9 +62,9 @@ func BenchmarkFailover(b *testing.B) {
 				requests, parts := requestsAt(lost, keys, bucket.Limit{Tokens: 1, Per: time.Hour, Burst: 10})
 				wc.take(lost, requests, parts)
 				wc.settle()
-				views, run := wc.crashLast()
+				views, inc := wc.crashLast()
 				b.StartTimer()
-				wc.onExit(views, run)
+				wc.onExit(views, inc)
 				for began := wc.now; wc.held() < wc.partitions && wc.now.Sub(began) < time.Second; {
 					wc.tick(time.Millisecond)
 				}

@@ -15,7 +15,7 @@ import (
 type blindSpot struct {
 	activeAt bucket.Instant // when this node last ran
 	endedAt  bucket.Instant
-	unheard  []Run // the voters that ran before the stall and have not responded since; nil unless a quorum
+	unheard  []Incarnation // the voters that ran before the stall and have not responded since; nil unless a quorum
 	quorum   int
 	forced   uint64 // of the voter set before the stall
 	ownTerms []Term // of each partition's buckets during the stall. Their sender vouches for later ones
@@ -40,8 +40,8 @@ func (n *Core) noticeBlindSpot(now bucket.Instant) {
 		return
 	}
 	for _, m := range n.order {
-		if n.voters.Votes(m.id) && n.Hears(before, m.id) {
-			b.unheard = append(b.unheard, Run{ID: m.id, Boot: m.boot})
+		if n.voters.Votes(m.id) && n.IsResponsive(before, m.id) {
+			b.unheard = append(b.unheard, Incarnation{ID: m.id, Boot: m.boot})
 		}
 	}
 	b.quorum, b.forced = n.Size()/2+1, n.roster.Set().Forced
@@ -49,9 +49,9 @@ func (n *Core) noticeBlindSpot(now bucket.Instant) {
 }
 
 // onInformed records that r has responded to a message, or has passed on its copies, at the given time.
-func (b *blindSpot) onInformed(at bucket.Instant, r Run) {
+func (b *blindSpot) onInformed(at bucket.Instant, r Incarnation) {
 	if b.unheard != nil && at >= b.endedAt {
-		b.unheard = slices.DeleteFunc(b.unheard, func(o Run) bool { return o == r })
+		b.unheard = slices.DeleteFunc(b.unheard, func(o Incarnation) bool { return o == r })
 		b.endWithoutQuorum()
 	}
 }

@@ -166,7 +166,7 @@ func TestOutlivedNodeTrustsBucketsThatItServes(t *testing.T) {
 		c, p := s.cores["c"], strings.Index(s.holders(), "c")
 		replica := s.cores[c.parts[p].replication.get().heir.id].parts[p].replica.get().description
 		c.noticeBlindSpot(s.now + bucket.Instant(time.Minute))
-		c.blindSpot.unheard = []Run{{ID: "x"}, {ID: "y"}}
+		c.blindSpot.unheard = []Incarnation{{ID: "x"}, {ID: "y"}}
 		c.blindSpot.forced++
 		if !isServing {
 			c.stopDeciding(s.now)

@@ -106,8 +106,8 @@ func (n *Core) continueInEra(now bucket.Instant, p int, term Term) {
 // isMinority reports whether partitions started at now must branch. That includes a restart that
 // has waited long for a holder, since another member may time it out first.
 func (n *Core) isMinority(now bucket.Instant) bool {
-	// Found is how long a restart normally waits for missing holders.
-	if n.restart.isActive && n.voters.Seen() < n.Size() && now.Sub(n.viewAt) > 2*n.Found {
+	// BootstrapWait is how long a restart normally waits for missing holders.
+	if n.restart.isActive && n.voters.Seen() < n.Size() && now.Sub(n.viewAt) > 2*n.BootstrapWait {
 		n.minority.isActive, n.minority.since = true, now
 	}
 	return n.minority.isActive
@@ -116,7 +116,7 @@ func (n *Core) isMinority(now bucket.Instant) bool {
 func (n *Core) expireMinority(now bucket.Instant) {
 	switch m := &n.minority; {
 	case len(m.dropped) == 0 && !m.isActive:
-	case !n.IsDeciding(now) || n.Lacks(): // not serving, or still missing partitions
+	case !n.IsDeciding(now) || n.LacksPartitions(): // not serving, or still missing partitions
 		m.since = now
 	case now.Sub(m.since) > minorityFences*n.Fence:
 		if m.isActive {
@@ -156,7 +156,7 @@ const eraChoices = 64
 func (n *Core) uniqueEra(now bucket.Instant, era Term) Term {
 	m := &n.minority
 	if m.holders == nil || m.holdersAt != now { // one step starts thousands of partitions
-		m.holders = slices.Concat(sortedKeys(n.members), idsOf(n.voters.Runs()), sortedKeys(m.dropped), m.separatedAt(now), []ring.Member{n.Self})
+		m.holders = slices.Concat(sortedKeys(n.members), idsOf(n.voters.Incarnations()), sortedKeys(m.dropped), m.separatedAt(now), []ring.Member{n.Self})
 		slices.Sort(m.holders)
 		m.holders, m.holdersAt = slices.Compact(m.holders), now
 	}

@@ -62,14 +62,14 @@ func (f *changeFeed) sortByPartition(changes []store.Change) []store.Change {
 // retry requeues changes in the store.
 func (f *changeFeed) retry(changes []store.Change) {
 	for i := range changes {
-		f.config.Store.Retell(&changes[i])
+		f.config.Store.Requeue(&changes[i])
 	}
 }
 
 // confirm marks changes as replicated, or as needing no replica.
 func (f *changeFeed) confirm(changes []store.Change) {
 	for i := range changes {
-		f.config.Store.Arrived(&changes[i])
+		f.config.Store.Acknowledge(&changes[i])
 	}
 }
 

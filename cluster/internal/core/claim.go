@@ -60,8 +60,8 @@ func (c *claim) distrustReplies() {
 }
 
 // isUnsent reports whether all claims of the round are still in the outbox.
-func (c *claim) isUnsent(outbox []Out) bool {
-	return len(c.retried) == 0 && slices.ContainsFunc(outbox, func(o Out) bool { return o.Msg.Kind == Claim && o.Msg.Round == c.round })
+func (c *claim) isUnsent(outbox []Envelope) bool {
+	return len(c.retried) == 0 && slices.ContainsFunc(outbox, func(o Envelope) bool { return o.Msg.Kind == Claim && o.Msg.Round == c.round })
 }
 
 // maxClaim limits a round so that its statuses fit in one reply. Replica reports may not: see fitReports.
@@ -196,12 +196,12 @@ func (n *Core) sendClaims(now bucket.Instant, include func(m *member) bool) {
 }
 
 // onClaim reports each claimed partition's status, and queues handoffs of those whose target is m.
-func (n *Core) onClaim(m *member, msg *Message) []Place {
-	places := make([]Place, len(msg.Wanted))
+func (n *Core) onClaim(m *member, msg *Message) []PartitionInfo {
+	places := make([]PartitionInfo, len(msg.Wanted))
 	for i, part := range msg.Wanted {
 		p := int(part)
 		q := &n.parts[p]
-		places[i] = Place{Partition: part, Term: max(q.term, q.outgoing().get().term), Copy: q.replica.get().Term(), Status: n.statusFor(m, p)}
+		places[i] = PartitionInfo{Partition: part, Term: max(q.term, q.outgoing().get().term), Copy: q.replica.get().Term(), Status: n.statusFor(m, p)}
 		if !q.replica.get().Exists() && q.state == absent { // failover can use saved buckets instead
 			places[i].Copy = q.saved().get().Term()
 		}
@@ -209,27 +209,27 @@ func (n *Core) onClaim(m *member, msg *Message) []Place {
 			places[i].Holder = q.holder.name()
 		}
 		m.fetches.expire(p, msg.Round)
-		if places[i].Status == Sends {
+		if places[i].Status == WillHandOff {
 			n.promiseHandoff(m, p, msg.Round)
 		}
 	}
 	return places
 }
 
-// statusFor tells m whether this node will hand p off (Sends), has or expects it but will not hand
-// it off (Keeps), or neither (Nothing).
+// statusFor tells m whether this node will hand p off (WillHandOff), has or expects it but will not hand
+// it off (WillKeep), or neither (NotHeld).
 func (n *Core) statusFor(m *member, p int) Status {
 	q := &n.parts[p]
 	isTarget := n.rings.targetOf(p) == m
 	switch {
 	case q.state == sending && q.outgoing().get().receiver != m:
-		return Keeps // the other receiver may have it
+		return WillKeep // the other receiver may have it
 	case q.state != absent && isTarget:
-		return Sends
+		return WillHandOff
 	case q.state != absent || n.rings.isTarget(p):
-		return Keeps
+		return WillKeep
 	}
-	return Nothing
+	return NotHeld
 }
 
 // promiseHandoff queues p in response to m's claim round.
@@ -260,21 +260,21 @@ func (n *Core) onClaimReply(now bucket.Instant, m *member, msg *Message, r *Repl
 	if msg.Round != c.round || at < 0 {
 		return
 	}
-	if r == nil && n.Hears(now, m.id) && !slices.Contains(c.retried, m) { // otherwise large clusters would rarely complete a round
+	if r == nil && n.IsResponsive(now, m.id) && !slices.Contains(c.retried, m) { // otherwise large clusters would rarely complete a round
 		c.retried = append(c.retried, m)
 		n.queueMessage(now, m, &Message{Kind: Claim, Round: c.round, Wanted: msg.Wanted})
 		return
 	}
 	c.waiting = slices.Delete(c.waiting, at, at+1)
-	answered := r != nil && len(r.Places) == len(msg.Wanted)
+	answered := r != nil && len(r.Partitions) == len(msg.Wanted)
 	if !answered || !r.Known {
 		c.inconclusive, c.unanswered = true, true
 	}
 	if answered { // even a member that does not know this node reports holders
 		c.inconclusive = c.inconclusive || r.Epoch != n.epoch || r.defersFailover
 		reports := n.learnReports(r.reports)
-		for i := range r.Places {
-			n.recordPlace(now, m, i, &r.Places[i], reports)
+		for i := range r.Partitions {
+			n.recordPlace(now, m, i, &r.Partitions[i], reports)
 		}
 	}
 	n.concludeRound(now)
@@ -282,7 +282,7 @@ func (n *Core) onClaimReply(now bucket.Instant, m *member, msg *Message, r *Repl
 }
 
 // recordPlace records m's status for wanted[i].
-func (n *Core) recordPlace(now bucket.Instant, m *member, i int, at *Place, reports map[ring.Partition]replicaReport) {
+func (n *Core) recordPlace(now bucket.Instant, m *member, i int, at *PartitionInfo, reports map[ring.Partition]replicaReport) {
 	c := &n.claim
 	p := c.wanted[i]
 	q := &n.parts[p]
@@ -303,19 +303,19 @@ func (n *Core) recordPlace(now bucket.Instant, m *member, i int, at *Place, repo
 		}
 		n.queueRelease(m, p) // lets m drop its replica if it is no longer needed
 	}
-	c.hasDuplicates = c.hasDuplicates || at.Status != Nothing && c.elsewhere[i] ||
-		at.Status == Sends && q.state == holding && q.othersMayHave
+	c.hasDuplicates = c.hasDuplicates || at.Status != NotHeld && c.elsewhere[i] ||
+		at.Status == WillHandOff && q.state == holding && q.othersMayHave
 	switch at.Status {
-	case Nothing:
+	case NotHeld:
 		if q.state == absent && (q.holder == nil || q.holder == m) && at.Term > 0 && at.Term >= q.term {
 			q.holder = n.nextHop(m, at.Holder)
 		}
-	case Sends:
+	case WillHandOff:
 		if q.claimRound == c.round {
 			q.claim().edit().expect(now, m, n.Retry)
 		}
 		fallthrough
-	case Keeps:
+	case WillKeep:
 		if q.state != holding && (!c.elsewhere[i] || at.Term >= q.term) { // stale buckets do not displace the holder
 			q.holder = m
 		}

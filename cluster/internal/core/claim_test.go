@@ -21,15 +21,15 @@ func TestLearnAndLostUpdateRoutes(t *testing.T) {
 		want ring.Member
 	}{
 		{"at first", func() {}, "b"},
-		{"c, at a higher term", func() { a.Learn(p, "c", 9) }, "c"},
-		{"b, at a lower term", func() { a.Learn(p, "b", 3) }, "c"},
-		{"a node that is not a member: the target", func() { a.Learn(p, "x", 9) }, "b"},
-		{"c, once more", func() { a.Learn(p, "c", 9) }, "c"},
-		{"a term that no partition has", func() { a.Learn(p, "b", maxTerm+1) }, "c"},
+		{"c, at a higher term", func() { a.RecordRedirect(p, "c", 9) }, "c"},
+		{"b, at a lower term", func() { a.RecordRedirect(p, "b", 3) }, "c"},
+		{"a node that is not a member: the target", func() { a.RecordRedirect(p, "x", 9) }, "b"},
+		{"c, once more", func() { a.RecordRedirect(p, "c", 9) }, "c"},
+		{"a term that no partition has", func() { a.RecordRedirect(p, "b", maxTerm+1) }, "c"},
 		{"b does not respond, but c is the believed holder", func() { a.Lost(p, "b") }, "c"},
 		{"c does not respond: the target", func() { a.Lost(p, "c") }, "b"},
-		{"c, again", func() { a.Learn(p, "c", 9) }, "c"},
-		{"the node asked does not know: the target", func() { a.Learn(p, "", 9) }, "b"},
+		{"c, again", func() { a.RecordRedirect(p, "c", 9) }, "c"},
+		{"the node asked does not know: the target", func() { a.RecordRedirect(p, "", 9) }, "b"},
 	}
 	for _, s := range steps {
 		s.do()
@@ -42,7 +42,7 @@ func TestLearnAndLostUpdateRoutes(t *testing.T) {
 		}
 	}
 	own := ring.Partition(strings.IndexByte(tc.holders(), 'a'))
-	a.Learn(own, "c", 99)
+	a.RecordRedirect(own, "c", 99)
 	if !a.Holds(own) {
 		t.Error("Learn made a holder give up its partition")
 	}
@@ -56,7 +56,7 @@ func TestNewNamesInvalidField(t *testing.T) {
 		"Replicas":   func(c *Config) { c.Replicas = nil },
 		"Partitions": func(c *Config) { c.Partitions = 0 },
 		"negative":   func(c *Config) { c.Fence = -1 },
-		"Pace":       func(c *Config) { c.Pace = -1 },
+		"MoveRate":   func(c *Config) { c.MoveRate = -1 },
 	} {
 		c := good
 		change(&c)
@@ -109,12 +109,12 @@ func TestClaimReplyFitsMessage(t *testing.T) {
 		msg.Wanted = append(msg.Wanted, ring.Partition(p))
 	}
 	n.rings.self = noIndex
-	r := &Reply{Places: n.onClaim(m, msg), reports: n.replicas.report(msg.Wanted)}
+	r := &Reply{Partitions: n.onClaim(m, msg), reports: n.replicas.report(msg.Wanted)}
 	r.fitReports()
 	if got := len(r.Append(nil)); got > 256<<10 {
 		t.Errorf("a response to a claim has %d bytes, want at most %d", got, 256<<10)
 	}
-	free := slices.DeleteFunc(r.Places, func(at Place) bool { return at.Status != Nothing })
+	free := slices.DeleteFunc(r.Partitions, func(at PartitionInfo) bool { return at.Status != NotHeld })
 	if len(free) < maxClaim/8 || len(r.reports) != len(free) {
 		t.Errorf("the claimer may start %d partitions, and has %d reports; want many, with one report each", len(free), len(r.reports))
 	}
@@ -161,7 +161,7 @@ func TestRejectedHandoffResumesAtNewTerm(t *testing.T) {
 			tc.updateView("c")
 			refused = len(m.Parts)
 			for i := range m.Parts { // as an older release of a redirects b
-				tc.cores["b"].Learn(m.Parts[i].Partition, to, m.Parts[i].Term)
+				tc.cores["b"].RecordRedirect(m.Parts[i].Partition, to, m.Parts[i].Term)
 			}
 		}
 		return false
@@ -208,7 +208,7 @@ func TestLateClaimReplyStartsNoOrphan(t *testing.T) {
 	delete(tc.cores, "e")
 	tc.advance(2 * time.Second)
 	tc.setMembers("a", "b", "c", "d")
-	var late Out
+	var late Envelope
 	for _, o := range tc.cores["a"].Outbox() {
 		if o.To == "b" && o.Msg.Kind == Claim {
 			late = o
@@ -237,9 +237,9 @@ func TestDuplicateIsClaimedUntilItIsGone(t *testing.T) {
 			tc.now += bucket.Instant(20 * time.Millisecond)
 			a.Tick(tc.now)
 			for _, o := range a.Outbox() {
-				r := tc.cores["b"].Tell(tc.now, "a", o.Msg)
+				r := tc.cores["b"].Receive(tc.now, "a", o.Msg)
 				if i := slices.Index(o.Msg.Wanted, p); i >= 0 {
-					r.Places[i].Status, isClaimed = status, true
+					r.Partitions[i].Status, isClaimed = status, true
 				}
 				a.Done(tc.now, o, r)
 			}
@@ -248,7 +248,7 @@ func TestDuplicateIsClaimedUntilItIsGone(t *testing.T) {
 	}
 	a.claim.recheckWith(tc.now, a.members["b"], a.parts)
 	a.nothingToClaim = false
-	got := []bool{isClaimed(Keeps), isClaimed(Keeps), isClaimed(Nothing), isClaimed(Nothing)}
+	got := []bool{isClaimed(WillKeep), isClaimed(WillKeep), isClaimed(NotHeld), isClaimed(NotHeld)}
 	if want := []bool{true, true, true, false}; !slices.Equal(got, want) {
 		t.Errorf("claims in four periods, of which the first two have a duplicate: %v, want %v", got, want)
 	}
@@ -256,7 +256,7 @@ func TestDuplicateIsClaimedUntilItIsGone(t *testing.T) {
 
 // A node that returns from a network partition may still have or expect buckets of an earlier term.
 func TestClaimRoutesToNewestTerm(t *testing.T) {
-	for _, status := range []Status{Sends, Keeps} {
+	for _, status := range []Status{WillHandOff, WillKeep} {
 		for _, order := range []string{"bc", "cb"} {
 			tc := newTestCluster(t, "a", "b", "c")
 			a, p := tc.cores["a"], strings.IndexByte(tc.holders(), 'b')
@@ -264,7 +264,7 @@ func TestClaimRoutesToNewestTerm(t *testing.T) {
 			a.claim = claim{wanted: []int{p}, elsewhere: make([]bool, 1)}
 			for _, name := range order {
 				id := ring.Member(name)
-				a.recordPlace(tc.now, a.members[id], 0, &Place{Partition: ring.Partition(p), Status: status, Term: terms[id]}, nil)
+				a.recordPlace(tc.now, a.members[id], 0, &PartitionInfo{Partition: ring.Partition(p), Status: status, Term: terms[id]}, nil)
 			}
 			if got, _ := a.Route(ring.Partition(p)); got != "b" {
 				t.Errorf("status %v in the order %s: the route leads to %q, want b", status, order, got)
@@ -291,7 +291,7 @@ func TestFailoverFromSilentHolderTakesTwoRounds(t *testing.T) {
 		tc.setMembers("a", "b")
 		for _, c := range tc.cores {
 			if !isSilent {
-				c.Gone(tc.now, Run{ID: "c", Boot: 1})
+				c.MarkExited(tc.now, Incarnation{ID: "c", Boot: 1})
 			}
 		}
 		tc.settle()
@@ -323,7 +323,7 @@ func TestExitBeforeClaimsAreSent(t *testing.T) {
 		}, true},
 		{"only a retry is unsent", []ring.Member{"a", "b", "c", "d"}, func(tc *testCluster, a *Core) {
 			out := a.Outbox()
-			a.Done(tc.now, out[slices.IndexFunc(out, func(o Out) bool { return o.Msg.Kind == Claim })], nil)
+			a.Done(tc.now, out[slices.IndexFunc(out, func(o Envelope) bool { return o.Msg.Kind == Claim })], nil)
 		}, true},
 	} {
 		t.Run(test.name, func(t *testing.T) {
@@ -331,7 +331,7 @@ func TestExitBeforeClaimsAreSent(t *testing.T) {
 			a := tc.cores["a"]
 			tc.setMembers(test.survivors...)
 			test.beforeExit(tc, a)
-			if a.Gone(tc.now, Run{ID: "e", Boot: 1}); a.claim.round == 0 || a.claim.beganEarly != test.beganEarly {
+			if a.MarkExited(tc.now, Incarnation{ID: "e", Boot: 1}); a.claim.round == 0 || a.claim.beganEarly != test.beganEarly {
 				t.Errorf("round %d began early: %t, want %t", a.claim.round, a.claim.beganEarly, test.beganEarly)
 			}
 		})

@@ -56,7 +56,7 @@ func TestSavedCopyStaysCold(t *testing.T) {
 	}
 	for _, id := range []ring.Member{"a", "b"} {
 		c, err := New(Config{
-			Founder: id == "a", Self: id, Boot: 1, Store: simStore(), Replicas: simStore(), Saved: simStore(), Partitions: simPartitions,
+			MayBootstrap: id == "a", Self: id, Boot: 1, Store: simStore(), Replicas: simStore(), Saved: simStore(), Partitions: simPartitions,
 		})
 		if err != nil {
 			t.Fatal(err)

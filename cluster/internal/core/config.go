@@ -70,21 +70,21 @@ type Config struct {
 	// reservations as of the message's creation, without a lock.
 	DefersExport bool
 
-	// Pause is how late a Tick may be before the process counts as stalled; 0 means no limit.
+	// StallAfter is how late a Tick may be before the process counts as stalled; 0 means no limit.
 	// Others may have served in its place, so a stalled node stops serving until the next Tick: see
-	// DoubtsSince.
-	Pause time.Duration
+	// UnreconciledSince.
+	StallAfter time.Duration
 
-	// Wake requests an early Tick: see Rest. It must not block or call the Core. If nil, Rest
+	// Wake requests an early Tick: see NextTick. It must not block or call the Core. If nil, NextTick
 	// always returns Tick.
 	Wake func()
 
-	// Beat is the heartbeat interval during membership changes. Default: 100ms. Otherwise the
+	// Heartbeat is the heartbeat interval during membership changes. Default: 100ms. Otherwise the
 	// interval is Fence/5.
-	Beat time.Duration
+	Heartbeat time.Duration
 
-	// Call is the interval of gateway heartbeats and of missing-gateway reports. Default: 1s.
-	Call time.Duration
+	// GatewayHeartbeat is the interval of gateway heartbeats and of missing-gateway reports. Default: 1s.
+	GatewayHeartbeat time.Duration
 
 	// Fence is how long a node keeps serving without reaching a quorum. If it differs between nodes,
 	// it must be shorter than failure detection. By default it is 1250ms, and follows slow heartbeats
@@ -94,21 +94,21 @@ type Config struct {
 	// Retry is the initial backoff for claims and unacknowledged messages. Default: 50ms.
 	Retry time.Duration
 
-	// Founder lets this node bootstrap without waiting for Found. Others wait so that two nodes
+	// MayBootstrap lets this node bootstrap without waiting for BootstrapWait. Others wait so that two nodes
 	// that have met only each other do not start a second cluster.
-	Founder bool
+	MayBootstrap bool
 
-	// Found is how long a view must last before this node bootstraps never-held partitions. Default: 2s.
-	Found time.Duration
+	// BootstrapWait is how long a view must last before this node bootstraps never-held partitions. Default: 2s.
+	BootstrapWait time.Duration
 
-	// Pace limits full replicas and handoffs, in bytes per second. Default: 4 MiB. Unserved
+	// MoveRate limits full replicas and handoffs, in bytes per second. Default: 4 MiB. Unserved
 	// partitions are exempt. A draining node instead hands off at most 16,384 partitions per
 	// second.
-	Pace int
+	MoveRate int
 
-	// Forget is how long a dead member counts toward the quorum. Default: 10m, or forever for a
+	// ForgetAfter is how long a dead member counts toward the quorum. Default: 10m, or forever for a
 	// journaling voter once the cluster has had three voters.
-	Forget time.Duration
+	ForgetAfter time.Duration
 }
 
 // maxFence returns the longest extension of the fence. An explicit Fence has none.
@@ -118,20 +118,20 @@ func (c Config) newSaved() *store.Store {
 	if c.NewSaved != nil {
 		return c.NewSaved()
 	}
-	keys, reservations := c.Replicas.Most()
+	keys, reservations := c.Replicas.Capacity()
 	s, _ := store.NewStore(store.StoreConfig{Partitions: c.Partitions, MaxKeys: keys, MaxReservations: reservations, Epoch: c.Epoch})
 	return s // Replicas has the same settings, so they are valid
 }
 
 func (c Config) withDefaults() Config {
 	c.Tick = cmp.Or(c.Tick, timing.Tick)
-	c.Beat = cmp.Or(c.Beat, timing.Heartbeat)
-	c.Call = cmp.Or(c.Call, timing.GatewayHeartbeat)
+	c.Heartbeat = cmp.Or(c.Heartbeat, timing.Heartbeat)
+	c.GatewayHeartbeat = cmp.Or(c.GatewayHeartbeat, timing.GatewayHeartbeat)
 	c.Fence = cmp.Or(c.Fence, timing.Fence)
 	c.Retry = cmp.Or(c.Retry, 50*time.Millisecond)
-	c.Found = cmp.Or(c.Found, 2*time.Second)
-	c.Pace = cmp.Or(c.Pace, 4<<20)
-	c.Forget = cmp.Or(c.Forget, timing.ForgetAfter)
+	c.BootstrapWait = cmp.Or(c.BootstrapWait, 2*time.Second)
+	c.MoveRate = cmp.Or(c.MoveRate, 4<<20)
+	c.ForgetAfter = cmp.Or(c.ForgetAfter, timing.ForgetAfter)
 	return c
 }
 
@@ -143,12 +143,12 @@ func (c Config) validate() error {
 		return errors.New("core: Store or Replicas is nil")
 	case c.Partitions < 1 || c.Partitions > 1<<16:
 		return fmt.Errorf("core: Partitions is %d, want 1 to 65536", c.Partitions)
-	case c.Tick < 0 || c.Beat < 0 || c.Call < 0 || c.Fence < 0 || c.Retry < 0 || c.Found < 0 || c.Forget < 0:
+	case c.Tick < 0 || c.Heartbeat < 0 || c.GatewayHeartbeat < 0 || c.Fence < 0 || c.Retry < 0 || c.BootstrapWait < 0 || c.ForgetAfter < 0:
 		return errors.New("core: a duration is negative")
 	case c.Journal != nil && (c.Saved == nil || c.NewSaved == nil || c.Epoch.IsZero()):
 		return errors.New("core: Journal needs Saved, NewSaved and Epoch")
-	case c.Pace < 0:
-		return fmt.Errorf("core: Pace is %d, want at least 0", c.Pace)
+	case c.MoveRate < 0:
+		return fmt.Errorf("core: Pace is %d, want at least 0", c.MoveRate)
 	}
 	return nil
 }

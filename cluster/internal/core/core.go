@@ -66,10 +66,10 @@ type Core struct {
 	stats        stats
 	pacers       pacers // throttle handoffs and full replicas
 	sizes        transferSizes
-	keptFrom     int // where Keeps resumes its scan
+	keptFrom     int // where MustStay resumes its scan
 	ticks        int
 	seq          uint64 // the last claim round or replication sequence number
-	out          []Out
+	out          []Envelope
 
 	routes    routeTable
 	feed      changeFeed
@@ -79,8 +79,8 @@ type Core struct {
 	takeovers []Takeover   // since the last call of Takeovers
 }
 
-// Out is an outgoing message.
-type Out struct {
+// Envelope is an outgoing message.
+type Envelope struct {
 	To   ring.Member
 	Boot uint64 // the recipient's incarnation
 	Msg  *Message
@@ -90,7 +90,7 @@ type Out struct {
 	uncounted  bool              // excluded from member.inflight
 	formerOnly bool              // the next heir still needs these changes
 	notices    *awaitedNotice    // handoffs that a quorum must know of to confirm a Batch
-	withheld   *[]ring.Partition // whose changes a Batch omits, so that they are retried; Out must stay comparable
+	withheld   *[]ring.Partition // whose changes a Batch omits, so that they are retried; Envelope must stay comparable
 
 	queryRound uint64 // of a query-only claim: see queueMessage
 }
@@ -112,10 +112,10 @@ func New(c Config) (*Core, error) {
 	n.recorder = recorder{config: &n.Config, parts: n.parts}
 	n.feed = changeFeed{config: &n.Config, parts: n.parts}
 	n.replicas = replicaStore{config: &n.Config, parts: n.parts, backlog: &n.backlog, isDiscarded: make([]bool, c.Partitions)}
-	n.saved = savedStore{config: &n.Config, parts: n.parts, outlastsRuns: c.Saved != nil}
+	n.saved = savedStore{config: &n.Config, parts: n.parts, isPersistent: c.Saved != nil}
 	n.roster = quorum.NewTable(quorum.Config{
 		Self: quorum.Peer{ID: c.Self, Boot: c.Boot, Gateway: c.Gateway}, Durable: c.Journal != nil, Save: c.SaveVoters,
-		Fence: n.Fence, MaxFence: c.maxFence(), GatewayHeartbeat: n.Call, Forget: c.Forget,
+		Fence: n.Fence, MaxFence: c.maxFence(), GatewayHeartbeat: n.GatewayHeartbeat, Forget: c.ForgetAfter,
 	})
 	n.voters, n.agreement = n.roster.Electorate(), quorum.NewAgreement(n.roster)
 	n.shutdown = quorum.NewShutdown(n.agreement)
@@ -155,7 +155,7 @@ func (n *Core) queueMessage(now bucket.Instant, m *member, msg *Message) {
 	default:
 		msg.Stage, msg.Inherits = n.reporter.stage(), n.restart.hasFiles && !n.allHeld
 	}
-	o := Out{To: m.id, Boot: m.boot, Msg: msg, Sent: now}
+	o := Envelope{To: m.id, Boot: m.boot, Msg: msg, Sent: now}
 	if msg.Kind == Claim && n.stopped && (!n.IsAdmitted() || n.stats.counts.Fenced == 0) {
 		o.queryRound, msg.Round = msg.Round, 0
 	}
@@ -163,13 +163,13 @@ func (n *Core) queueMessage(now bucket.Instant, m *member, msg *Message) {
 }
 
 // Outbox drains the outgoing messages. The caller must call Done for each.
-func (n *Core) Outbox() []Out {
+func (n *Core) Outbox() []Envelope {
 	out := n.out
 	n.out = nil
 	return out
 }
 
-// Decides reports whether this node may serve its partitions at now. Like Stir, it wakes an idle Core,
+// Decides reports whether this node may serve its partitions at now. Like WakeIfIdle, it wakes an idle Core,
 // whose Ticks then notice even a short stall. It is safe for concurrent use.
 func (n *Core) Decides(now bucket.Instant) bool {
 	return int64(now) < n.fence.fastUntil.Load() || n.fence.decidesSlow(now)
@@ -181,10 +181,10 @@ func (n *Core) DecidesQuietly(now bucket.Instant) bool {
 	return n.fence.isDeciding(now) && !n.fence.isLate(now)
 }
 
-// IsLate reports whether this node has probably stalled: see Config.Pause. It is safe for concurrent use.
+// IsLate reports whether this node has probably stalled: see Config.StallAfter. It is safe for concurrent use.
 func (n *Core) IsLate(now bucket.Instant) bool { return n.fence.isLate(now) }
 
-// IsDeciding is Decides without Stir, for read-only callers.
+// IsDeciding is Decides without WakeIfIdle, for read-only callers.
 func (n *Core) IsDeciding(now bucket.Instant) bool { return n.fence.isDeciding(now) }
 
 // Holder returns p's presumed holder, or "", and its highest known term.
@@ -193,11 +193,11 @@ func (n *Core) Holder(p ring.Partition) (ring.Member, Term) {
 	return m.name(), term
 }
 
-// LostSaved records that the saved state is unreadable, so partitions that start empty count as lost.
-func (n *Core) LostSaved() { n.saved.isLost = true }
+// MarkSavedLost records that the saved state is unreadable, so partitions that start empty count as lost.
+func (n *Core) MarkSavedLost() { n.saved.isLost = true }
 
-// Learn records a redirect for p: the holder that another node named, or "", and the highest term it knows.
-func (n *Core) Learn(p ring.Partition, holder ring.Member, term Term) {
+// RecordRedirect records a redirect for p: the holder that another node named, or "", and the highest term it knows.
+func (n *Core) RecordRedirect(p ring.Partition, holder ring.Member, term Term) {
 	q := &n.parts[p]
 	if q.state != absent || term < q.term || term > maxTerm {
 		return
@@ -213,8 +213,8 @@ func (n *Core) Learn(p ring.Partition, holder ring.Member, term Term) {
 	n.routes.publish(int(p))
 }
 
-// Unlearn routes p to its target. It breaks redirect loops after the real holder is gone.
-func (n *Core) Unlearn(p ring.Partition) {
+// ClearRedirect routes p to its target. It breaks redirect loops after the real holder is gone.
+func (n *Core) ClearRedirect(p ring.Partition) {
 	if q := &n.parts[p]; q.state == absent {
 		q.holder = nil
 		q.replica.update((*localReplica).onHolderLost) // it may be gone

@@ -30,15 +30,15 @@ func TestCostModelPredictsSteadyLoad(t *testing.T) {
 			const long = 4
 			tc.advance(long * time.Second)
 			each := float64(f.Holders * long)
-			calls := f.Calls() * float64(f.Gateways) / float64(f.Holders)
-			if beats := tc.sent[Beat]/each - calls; beats > f.Beats() {
-				t.Errorf("%.1f heartbeats per holder and second, want at most %.1f", beats, f.Beats())
+			calls := f.GatewayHeartbeats() * float64(f.Gateways) / float64(f.Holders)
+			if beats := tc.sent[Heartbeat]/each - calls; beats > f.Heartbeats() {
+				t.Errorf("%.1f heartbeats per holder and second, want at most %.1f", beats, f.Heartbeats())
 			}
 			wantNear(t, "changed keys per holder and tick", tc.changes/each*cost.Tick.Seconds(), f.Changed())
 			wantNear(t, "replicas per holder and second", tc.sent[Replicate]/each, f.Replicas())
 			framed := tc.bytes[Replicate]/each + tc.sent[Replicate]/each*cost.WrapBytes
 			wantNear(t, "bytes of replicas per holder and second", framed, f.ReplicaBytes())
-			wantNear(t, "bytes of a heartbeat", tc.bytes[Beat]/tc.sent[Beat]+cost.WrapBytes, f.BeatBytes()/(f.Beats()+f.Heard()))
+			wantNear(t, "bytes of a heartbeat", tc.bytes[Heartbeat]/tc.sent[Heartbeat]+cost.WrapBytes, f.HeartbeatBytes()/(f.Heartbeats()+f.HeartbeatsReceived()))
 			for _, k := range []Kind{Claim, Handoff, Fetch, Release} {
 				if tc.sent[k] > 0 {
 					t.Errorf("%v messages of kind %d while nothing changes", tc.sent[k], k)
@@ -121,7 +121,7 @@ func (tc *costCluster) compare(what string, f cost.Fleet, c cost.Change, gain fl
 	wantNear(tc.t, what+": partitions moved", tc.moved, c.Moved)
 	wantNear(tc.t, what+": replicas rebuilt", tc.filled, c.Filled)
 	claims := tc.bytes[Claim] + tc.sent[Claim]*cost.WrapBytes
-	wantNear(tc.t, what+": bytes of claims", claims, c.Wire+others*(cost.TellBytes+cost.AnsweredBytes))
+	wantNear(tc.t, what+": bytes of claims", claims, c.Wire+others*(cost.CoreMessageBytes+cost.EmptyResponseBytes))
 	if f.Holders < 10 { // per-chunk overhead dominates in larger clusters
 		bytes := tc.bytes[Handoff] + tc.bytes[Replicate]
 		wantNear(tc.t, what+": bytes of buckets", bytes, c.Bytes+(c.Moved+c.Filled)*cost.ParcelBytes)

@@ -89,8 +89,8 @@ func (tc *costCluster) addNode(gateway bool) *costNode {
 	}
 	n.store = stores[0]
 	c, err := New(Config{
-		Founder: len(tc.nodes) == 0, Gateway: gateway, Self: n.id, Boot: 1_700_000_000_000_000_000, Store: stores[0], Replicas: stores[1],
-		Partitions: tc.parts, Pace: tc.pace,
+		MayBootstrap: len(tc.nodes) == 0, Gateway: gateway, Self: n.id, Boot: 1_700_000_000_000_000_000, Store: stores[0], Replicas: stores[1],
+		Partitions: tc.parts, MoveRate: tc.pace,
 	})
 	if err != nil {
 		tc.t.Fatal(err)
@@ -205,7 +205,7 @@ func (tc *costCluster) sendOutbox(n *costNode) {
 				tc.afterDelay(func() { tc.finish(n, o, nil) })
 				return
 			}
-			r := to.core.Tell(tc.now, n.id, o.Msg)
+			r := to.core.Receive(tc.now, n.id, o.Msg)
 			tc.sendOutbox(to)
 			tc.bytes[o.Msg.Kind] += float64(len(r.Append(nil)))
 			late := tc.late[o.To]
@@ -218,7 +218,7 @@ func (tc *costCluster) sendOutbox(n *costNode) {
 	}
 }
 
-func (tc *costCluster) finish(n *costNode, o Out, r *Reply) {
+func (tc *costCluster) finish(n *costNode, o Envelope, r *Reply) {
 	n.core.Done(tc.now, o, r)
 	tc.sendOutbox(n)
 }

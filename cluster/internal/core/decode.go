@@ -161,20 +161,20 @@ func (r *reader) partitions() []ring.Partition {
 	})
 }
 
-// maxAbsentMillis caps Run.For at a year.
+// maxAbsentMillis caps Incarnation.For at a year.
 const maxAbsentMillis = 366 * 24 * 3600 * 1000
 
-func (r *reader) runs() []Run {
-	return readList(r, 3, func(run *Run) {
-		run.ID, run.Boot = ring.Member(r.text(ring.MaxMember)), r.uint()
-		run.For = time.Duration(min(r.uint(), maxAbsentMillis)) * time.Millisecond
+func (r *reader) runs() []Incarnation {
+	return readList(r, 3, func(inc *Incarnation) {
+		inc.ID, inc.Boot = ring.Member(r.text(ring.MaxMember)), r.uint()
+		inc.For = time.Duration(min(r.uint(), maxAbsentMillis)) * time.Millisecond
 	})
 }
 
-func (r *reader) places() []Place {
+func (r *reader) places() []PartitionInfo {
 	last := ring.Partition(0)
 	var names []ring.Member
-	return readList(r, 5, func(p *Place) {
+	return readList(r, 5, func(p *PartitionInfo) {
 		p.Partition = r.partition(last)
 		last = p.Partition
 		p.Status = Status(r.byte())

@@ -31,7 +31,7 @@ func TestHandoffForDelayedClaimIsRejected(t *testing.T) {
 	tc.takeTokens(p, "quota", 6)
 
 	setTarget("b", a)
-	a.Tell(tc.now, "b", claim)
+	a.Receive(tc.now, "b", claim)
 	tc.settle()
 	if got := tc.holders()[p]; got != 'a' {
 		t.Fatalf("the holder of partition %d is %c, want a", p, got)
@@ -58,7 +58,7 @@ func TestRetriedHandoffIsAcknowledgedAfterViewChange(t *testing.T) {
 	tc.settle()
 	p := handoff.Parts[0].Partition
 	b.parts[p].voidClaim()
-	if r := b.Tell(tc.now, "a", handoff); !slices.Contains(r.Taken, p) {
+	if r := b.Receive(tc.now, "a", handoff); !slices.Contains(r.Taken, p) {
 		t.Errorf("b responds to the retry for partition %d with %+v, want an acknowledgment", p, r)
 	}
 }

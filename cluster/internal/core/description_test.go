@@ -40,7 +40,7 @@ func TestUndescribedCopyIsIgnored(t *testing.T) {
 		"an evacuation":   {Kind: Merge, Parts: []Parcel{{Partition: p, Term: 1, Chunks: 1, States: spent}}, isEvacuation: true},
 	} {
 		msg.Boot, msg.Epoch = 1, a.epoch
-		if r := a.Tell(tc.now, "b", &msg); r.Known || len(r.Taken) > 0 {
+		if r := a.Receive(tc.now, "b", &msg); r.Known || len(r.Taken) > 0 {
 			t.Errorf("%s without a description gets %+v, want it ignored", name, r)
 		}
 		msg.Parts[0].describe(tc.now, description{Last: versionAt(1, 1)})

@@ -7,8 +7,8 @@ import (
 
 // This file routes incoming messages and replies to their handlers; message.go describes each kind.
 
-// Tell handles an incoming message and returns the reply. It ignores invalid messages.
-func (n *Core) Tell(now bucket.Instant, from ring.Member, msg *Message) *Reply {
+// Receive handles an incoming message and returns the reply. It ignores invalid messages.
+func (n *Core) Receive(now bucket.Instant, from ring.Member, msg *Message) *Reply {
 	n.checkFence(now) // stops serving if no quorum has responded in time
 	r := &Reply{Boot: n.Boot, Epoch: n.epoch, Founded: n.bootstrapped}
 	defer n.advanceQuorum(now)
@@ -38,18 +38,18 @@ func (n *Core) Tell(now bucket.Instant, from ring.Member, msg *Message) *Reply {
 	m.epoch, m.lastEpoch, m.hasContact = msg.Epoch, msg.Epoch, true
 	m.hasFiles = m.hasFiles || msg.Inherits // m is restarting the cluster from disk
 	n.learnClusterID(msg.Fleet)
-	if msg.Kind != Beat {
+	if msg.Kind != Heartbeat {
 		defer n.afterMessage(now, msg.hasChanges())
 	}
 	n.reporter.onMessage(now, m, msg, r)
 	switch msg.Kind {
-	case Beat:
+	case Heartbeat:
 		if len(n.order) <= maxAlignedPeers { // aligned heartbeats wake idle nodes less often
 			n.sendHeartbeats(now, n.heartbeatInterval(now)/2)
 		}
 	case Claim:
 		n.distrustOutlivedCopies()
-		r.Places = n.onClaim(m, msg) // one status per requested partition
+		r.Partitions = n.onClaim(m, msg) // one status per requested partition
 		r.reports = n.replicas.report(msg.Wanted)
 		r.fitReports()
 		r.UpgradeHolders = n.upgradeHolders // the holder count in a pre-journal snapshot
@@ -74,12 +74,12 @@ func (n *Core) Tell(now bucket.Instant, from ring.Member, msg *Message) *Reply {
 // onGatewayHeartbeat handles the only message that gateways send.
 func (n *Core) onGatewayHeartbeat(now bucket.Instant, from ring.Member, msg *Message, r *Reply) {
 	g, _, ok := n.roster.Gateway(from)
-	if !ok || g.Boot != msg.Boot || n.Gateway || msg.Kind != Beat {
+	if !ok || g.Boot != msg.Boot || n.Gateway || msg.Kind != Heartbeat {
 		return
 	}
 	n.reporter.onHeartbeat(now, from, msg, r)
 	n.roster.ObserveGateway(now, from, msg.Epoch == n.epoch)
-	r.Known, r.Gates = true, n.reporter.missingNonVoters(now)
+	r.Known, r.MissingNonVoters = true, n.reporter.missingNonVoters(now)
 }
 
 // onNonMember hands nothing off, but reports the holders of claimed partitions, because other new
@@ -90,7 +90,7 @@ func (n *Core) onNonMember(now bucket.Instant, from ring.Member, msg *Message, r
 		r.Quorum = n.agreement.Status("") // it may need to learn of its step-down
 	}
 	if msg.Kind == Claim && n.isValid(msg) && !n.Gateway {
-		r.Places = n.onClaim(&member{id: from}, msg)
+		r.Partitions = n.onClaim(&member{id: from}, msg)
 	}
 }
 
@@ -114,7 +114,7 @@ func (n *Core) isValid(msg *Message) bool {
 }
 
 // Done records the reply to a message from Outbox, or nil if there was none.
-func (n *Core) Done(now bucket.Instant, o Out, r *Reply) {
+func (n *Core) Done(now bucket.Instant, o Envelope, r *Reply) {
 	n.checkFence(now)
 	if o.Msg == nil { // from Copy, if there is nothing to send
 		return
@@ -144,7 +144,7 @@ func (n *Core) Done(now bucket.Instant, o Out, r *Reply) {
 	if m == nil || m.boot != o.Boot {
 		return
 	}
-	if o.Msg.Kind != Beat {
+	if o.Msg.Kind != Heartbeat {
 		defer n.afterMessage(now, o.Msg.hasChanges() && r.confirmsAll())
 	}
 	if !o.uncounted {
@@ -192,14 +192,14 @@ func (n *Core) Done(now bucket.Instant, o Out, r *Reply) {
 }
 
 // learnReply records m's response and the membership that it reports.
-func (n *Core) learnReply(now bucket.Instant, m *member, o Out, r *Reply) {
+func (n *Core) learnReply(now bucket.Instant, m *member, o Envelope, r *Reply) {
 	n.reporter.onReply(now, m, r)
-	n.blindSpot.onInformed(o.Sent, Run{ID: m.id, Boot: m.boot})
+	n.blindSpot.onInformed(o.Sent, Incarnation{ID: m.id, Boot: m.boot})
 	switch {
-	case o.Msg.Kind != Beat:
+	case o.Msg.Kind != Heartbeat:
 		m.ackedAt = max(m.ackedAt, o.Sent)
 		n.agreement.Confirm(m.id, o.Sent, r.Quorum)
-	case n.isPromoted && r.Epoch != n.epoch && r.Meeting == 0: // Meeting is 0 until m sees a holder
+	case n.isPromoted && r.Epoch != n.epoch && r.SessionID == 0: // SessionID is 0 until m sees a holder
 		// m may still see a gateway, whose fencing it would not await. Probe with a claim, which
 		// only holders may send.
 		n.queueMessage(now, m, &Message{Kind: Claim})

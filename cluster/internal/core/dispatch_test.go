@@ -19,8 +19,8 @@ func TestNonMemberGetsNoPartitions(t *testing.T) {
 		id   ring.Member
 		boot uint64
 	}{{"x", 1}, {"b", 2}, {"a", 1}, {"", 1}} {
-		r := a.Tell(tc.now, from.id, &Message{Kind: Claim, Boot: from.boot, Wanted: []ring.Partition{0, 1, 2}})
-		if r.Known || slices.ContainsFunc(r.Places, func(at Place) bool { return at.Status == Sends }) {
+		r := a.Receive(tc.now, from.id, &Message{Kind: Claim, Boot: from.boot, Wanted: []ring.Partition{0, 1, 2}})
+		if r.Known || slices.ContainsFunc(r.Partitions, func(at PartitionInfo) bool { return at.Status == WillHandOff }) {
 			t.Errorf("%q, run %d, got %+v", from.id, from.boot, r)
 		}
 	}
@@ -35,7 +35,7 @@ func FuzzTell(f *testing.F) {
 	f.Add((&Message{Kind: Fetch, Boot: 1, Round: 9, Wanted: []ring.Partition{1, 1, 1}}).Append(nil))
 	f.Add((&Message{Kind: Release, Boot: 1, Round: 1 << 60, Parts: []Parcel{{Partition: 0, Term: 9}, {Partition: 7}}}).Append(nil))
 	f.Add((&Message{
-		Kind: Beat, Boot: 1, Missed: []Run{{ID: "a", Boot: 9}, {ID: "z", Boot: 1}}, Gone: []Run{{ID: "b", Boot: 1}, {ID: "c", Boot: 7}},
+		Kind: Heartbeat, Boot: 1, MissingVoters: []Incarnation{{ID: "a", Boot: 9}, {ID: "z", Boot: 1}}, Exited: []Incarnation{{ID: "b", Boot: 1}, {ID: "c", Boot: 7}},
 	}).Append(nil))
 	f.Add(fullMessage(f).Append(nil))
 	for _, k := range []Kind{Handoff, Replicate} {
@@ -59,7 +59,7 @@ func FuzzTell(f *testing.F) {
 			for j := range msg.Parts { // match the last claim
 				msg.Parts[j].Round = tc.cores["a"].parts[int(msg.Parts[j].Partition)%simPartitions].claimRound
 			}
-			r := tc.cores["a"].Tell(tc.now, "b", msg)
+			r := tc.cores["a"].Receive(tc.now, "b", msg)
 			if _, err := ReadReply(r.Append(nil)); err != nil {
 				t.Fatalf("the reply to message %d cannot be decoded: %v", i, err)
 			}

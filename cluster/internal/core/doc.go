@@ -6,7 +6,7 @@
 //
 //	c.View(now, view)               // on a membership change (view.go)
 //	c.Tick(now)                     // periodically (tick.go)
-//	reply := c.Tell(now, from, msg) // on a message (dispatch.go)
+//	reply := c.Receive(now, from, msg) // on a message (dispatch.go)
 //	for _, out := range c.Outbox() {
 //		// Send out.Msg to out.To, then call c.Done(now, out, reply), with nil on failure.
 //	}
@@ -18,7 +18,7 @@
 // # Handoff
 //
 //  1. A node joins or drains, which changes the ring. The new target sends all members a [Claim],
-//     and the holder responds with [Sends] (claim.go).
+//     and the holder responds with [WillHandOff] (claim.go).
 //  2. The holder freezes the partition and sends its buckets in a [Handoff], in one or more
 //     parcels (handoff.go).
 //  3. After the last parcel, the target starts serving at the next term (receive.go).
@@ -30,7 +30,7 @@
 //  1. A holder may serve only while a quorum responds to its heartbeats, so an isolated one fences
 //     itself. When gossip drops it, the others wait out its deadline (fence.go).
 //  2. The new ring names another target, not necessarily the heir, which sends a Claim. Every
-//     member responds with [Nothing] and its replica's version, so the partition is an orphan
+//     member responds with [NotHeld] and its replica's version, so the partition is an orphan
 //     (concludeRound in failover.go).
 //  3. Unless it has the newest replica, the target sends a [Fetch] for it and claims again (fetch.go).
 //  4. It starts serving at a higher term (startOrphan). Without a current replica (report.go),

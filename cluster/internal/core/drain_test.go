@@ -62,7 +62,7 @@ func TestNetworkPartitionDuringDrain(t *testing.T) {
 			t.Errorf("%v | %v: the quorum holds only %s", c.left, c.right, tc.holders())
 		}
 		for id, core := range tc.cores {
-			if core.Halved(tc.now) && c.want != "" {
+			if core.IsEvenSplit(tc.now) && c.want != "" {
 				t.Errorf("%v | %v: %s believes that no node decides", c.left, c.right, id)
 			}
 			if got := core.Counted(); got != len(tc.cores) {
@@ -138,7 +138,7 @@ func TestLastDrainingNodeServes(t *testing.T) {
 // An earlier departure does not block the drain once it is confirmed or forgotten.
 func TestDrainWithDeadNode(t *testing.T) {
 	for name, earlier := range map[string]func(tc *testCluster){
-		"ended":     func(tc *testCluster) { tc.cores["a"].Gone(tc.now, Run{ID: "d", Boot: 1}) },
+		"ended":     func(tc *testCluster) { tc.cores["a"].MarkExited(tc.now, Incarnation{ID: "d", Boot: 1}) },
 		"forgotten": func(tc *testCluster) { tc.now += bucket.Instant(11 * time.Minute) },
 	} {
 		tc := newTestCluster(t, "a", "b", "c", "d")
@@ -191,13 +191,13 @@ func TestDrainingNodeExitsDuringNetworkPartition(t *testing.T) {
 	tc := newSplitDrainingCluster(t, []ring.Member{"-a", "c"}, []ring.Member{"-b", "d"})
 	delete(tc.cores, "a")
 	tc.setMembers("c")
-	tc.cores["c"].Gone(tc.now, Run{ID: "a", Boot: 1})
+	tc.cores["c"].MarkExited(tc.now, Incarnation{ID: "a", Boot: 1})
 	tc.settle()
 	if got := tc.servingNodes(); got != "" {
 		t.Errorf("%q decide, want none", got)
 	}
-	tc.cores["d"].Gone(tc.now, Run{ID: "a", Boot: 1})
-	tc.cores["b"].Gone(tc.now, Run{ID: "a", Boot: 1})
+	tc.cores["d"].MarkExited(tc.now, Incarnation{ID: "a", Boot: 1})
+	tc.cores["b"].MarkExited(tc.now, Incarnation{ID: "a", Boot: 1})
 	tc.settle()
 	if got := tc.servingNodes(); got != "bd" {
 		t.Errorf("once both sides know that a has ended, %q decide, want bd", got)
@@ -250,7 +250,7 @@ func TestIsolatedGatewayEventuallyStopsCounting(t *testing.T) {
 		},
 		"it has ended": func(tc *testCluster) {
 			delete(tc.cores, "H")
-			tc.cores["a"].Gone(tc.now, Run{ID: "H", Boot: 1})
+			tc.cores["a"].MarkExited(tc.now, Incarnation{ID: "H", Boot: 1})
 		},
 		"it is forgotten": func(tc *testCluster) {
 			delete(tc.cores, "H")

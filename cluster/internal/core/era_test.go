@@ -17,7 +17,7 @@ func TestNestedSplitsChooseDistinctEras(t *testing.T) {
 			tc.setMembers(side...)
 			for _, id := range side {
 				for _, m := range before {
-					tc.cores[id].Gone(tc.now, Run{ID: m.ID, Boot: m.Boot}) // ignored for members
+					tc.cores[id].MarkExited(tc.now, Incarnation{ID: m.ID, Boot: m.Boot}) // ignored for members
 				}
 			}
 		}

@@ -32,7 +32,7 @@ func (e Evacuation) IsMissing(id ring.Member) bool { return e.core.roster.IsMiss
 // CanHandOff reports whether this node has a quorum, and hears a holder that stays.
 func (e Evacuation) CanHandOff(now bucket.Instant) bool {
 	n := e.core
-	return n.fence.isDeciding(now) && slices.ContainsFunc(n.order, func(m *member) bool { return !m.draining && n.Hears(now, m.id) })
+	return n.fence.isDeciding(now) && slices.ContainsFunc(n.order, func(m *member) bool { return !m.draining && n.IsResponsive(now, m.id) })
 }
 
 // Progress returns how many partitions this node has ever handed off, and how many it still serves.
@@ -119,7 +119,7 @@ func (e Evacuation) newMessage(parts []Parcel) *Message {
 func (e Evacuation) LastMessages(resignation *Message) (all []*Message) {
 	if accepted := e.core.roster.Renounced(); len(accepted) > 0 {
 		relay := e.newMessage(nil)
-		relay.Gone, relay.Quorum = convertRuns[Run](accepted), e.core.agreement.Status("")
+		relay.Exited, relay.Quorum = convertIncarnations[Incarnation](accepted), e.core.agreement.Status("")
 		all = append(all, relay)
 	}
 	if resignation != nil {
@@ -176,10 +176,10 @@ func (e Evacuation) onEvacuation(now bucket.Instant, from ring.Member, msg *Mess
 	defer n.fence.endIdle()
 	defer n.updateFence(now) // reports the copies together with the resignation
 	if msg.resigns {         // behind its copies
-		n.blindSpot.onInformed(now, Run{ID: from, Boot: msg.Boot})
+		n.blindSpot.onInformed(now, Incarnation{ID: from, Boot: msg.Boot})
 		n.agreement.OnRenounced(now, from, msg.Boot, msg.Quorum)
 	}
-	for _, r := range msg.Gone {
+	for _, r := range msg.Exited {
 		n.agreement.OnRenounced(now, r.ID, r.Boot, msg.Quorum)
 	}
 	if len(msg.Parts) > 0 && msg.Parts[0].Watermark {
@@ -193,7 +193,7 @@ func (e Evacuation) onEvacuation(now bucket.Instant, from ring.Member, msg *Mess
 		if pl.Chunks == 0 || pl.Term == 0 {
 			continue
 		}
-		if a := n.assemblies.add(now, Run{ID: from, Boot: msg.Boot}, pl); a != nil {
+		if a := n.assemblies.add(now, Incarnation{ID: from, Boot: msg.Boot}, pl); a != nil {
 			e.keep(now, from, int(pl.Partition), a.whole(Merge))
 			r.Taken = append(r.Taken, pl.Partition)
 		}

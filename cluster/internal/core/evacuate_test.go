@@ -20,7 +20,7 @@ func (s *scenarioCluster) evacuate(from, to ring.Member) bool {
 		if err != nil {
 			s.t.Fatal(err)
 		}
-		taken += len(s.cores[to].Tell(s.now, from, decoded).Taken)
+		taken += len(s.cores[to].Receive(s.now, from, decoded).Taken)
 	}
 	queue, _ := e.Remaining()
 	messages, copies, rest := e.Pack(s.now, queue)
@@ -60,7 +60,7 @@ func (s *scenarioCluster) expectLeft(want int64) {
 }
 
 // onlyHeartbeats makes every handoff and replication fail.
-func onlyHeartbeats(_, _ ring.Member, m *Message) bool { return m.Kind != Beat }
+func onlyHeartbeats(_, _ ring.Member, m *Message) bool { return m.Kind != Heartbeat }
 
 func TestSurvivorsGetBucketsAndVotesWithoutHandoff(t *testing.T) {
 	for _, hasDisks := range []bool{false, true} {
@@ -100,7 +100,7 @@ func TestEvacuatedHeirConfirmsNoChange(t *testing.T) {
 		if o.To != heir {
 			t.Fatalf("the change goes to %q, want the heir %s", o.To, heir)
 		}
-		return s.cores[heir].Tell(s.now, "a", o.Msg).Confirms(p)
+		return s.cores[heir].Receive(s.now, "a", o.Msg).Confirms(p)
 	}
 	if !isConfirmed() {
 		t.Fatal("a running heir did not confirm a change")
@@ -180,7 +180,7 @@ func TestHandoffNeedsQuorumAndStayingHolder(t *testing.T) {
 func TestLeavingNodeRejectsEvacuation(t *testing.T) {
 	s := startFive(t, false)
 	EvacuationOf(s.cores["b"]).RejectOthers()
-	if s.evacuate("a", "b") || s.cores["b"].Unsaved() > 0 {
+	if s.evacuate("a", "b") || s.cores["b"].Unmerged() > 0 {
 		t.Error("a leaving node took copies")
 	}
 }
@@ -481,7 +481,7 @@ func TestFrozenBucketsHideNoEvacuatedCopy(t *testing.T) {
 		messages, _, _ := EvacuationOf(next).Pack(s.now, queue)
 		deliver := func() {
 			for _, msg := range messages {
-				first.Tell(s.now, next.Self, msg)
+				first.Receive(s.now, next.Self, msg)
 			}
 			messages = nil
 		}
@@ -522,7 +522,7 @@ func TestLeaverPassesOnWatermarks(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			s.cores[receiver].Tell(s.now, leaver, decoded)
+			s.cores[receiver].Receive(s.now, leaver, decoded)
 		}
 		if restarts {
 			s.do("kill", []string{string(receiver)})

@@ -32,18 +32,18 @@ func TestSplitSumsSpendIfVoterSetOutrunsExitEvidence(t *testing.T) {
 		tc.views[coordinator] = tc.views[peer]
 		for _, id := range []ring.Member{coordinator, peer} {
 			tc.updateView(id)
-			tc.cores[id].Gone(tc.now, Run{ID: first, Boot: 1})
+			tc.cores[id].MarkExited(tc.now, Incarnation{ID: first, Boot: 1})
 		}
 		tc.advance(100 * time.Millisecond)
 		tc.views[coordinator] = tc.views[peer][:2]
 		tc.updateView(coordinator)
-		tc.cores[coordinator].Gone(tc.now, Run{ID: second, Boot: 1})
+		tc.cores[coordinator].MarkExited(tc.now, Incarnation{ID: second, Boot: 1})
 		tc.advance(100 * time.Millisecond)
 		if size := tc.cores[peer].Size(); size != 2 {
 			t.Fatalf("%s counts %d voters, want 2", peer, size)
 		}
 		tc.setMembers(coordinator, peer)
-		tc.cores[peer].Gone(tc.now, Run{ID: second, Boot: 1})
+		tc.cores[peer].MarkExited(tc.now, Incarnation{ID: second, Boot: 1})
 	}
 
 	spendEverywhere(1)

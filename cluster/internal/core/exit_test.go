@@ -12,11 +12,11 @@ import (
 )
 
 // manyRuns returns member incarnations with pod-length names.
-func manyRuns(count int) (runs []Run) {
+func manyRuns(count int) (incarnations []Incarnation) {
 	for i := range count {
-		runs = append(runs, Run{ID: ring.Member(fmt.Sprintf("checkout-7d9f8c6b5d-%05d", i)), Boot: 1})
+		incarnations = append(incarnations, Incarnation{ID: ring.Member(fmt.Sprintf("checkout-7d9f8c6b5d-%05d", i)), Boot: 1})
 	}
-	return runs
+	return incarnations
 }
 
 func TestManyExitsKeepHeartbeatsSmall(t *testing.T) {
@@ -26,15 +26,15 @@ func TestManyExitsKeepHeartbeatsSmall(t *testing.T) {
 		tc.now += bucket.Instant(time.Microsecond)
 		for _, c := range tc.cores {
 			if i%100 == 0 {
-				c.roster.MarkMissing(tc.now, []quorum.Run{quorum.Run(r)}, true) // a holder
+				c.roster.MarkMissing(tc.now, []quorum.Incarnation{quorum.Incarnation(r)}, true) // a holder
 			}
-			c.Gone(tc.now, r)
+			c.MarkExited(tc.now, r)
 		}
 	}
 	delete(tc.cores, "d")
 	delete(tc.cores, "e")
 	tc.setMembers("a", "b", "c", "A")
-	tc.cores["a"].Gone(tc.now, Run{ID: "d", Boot: 1})
+	tc.cores["a"].MarkExited(tc.now, Incarnation{ID: "d", Boot: 1})
 	if !tc.cores["A"].ForgetMember(tc.now, "e") {
 		t.Error("ForgetMember = false, want true")
 	}
@@ -55,13 +55,13 @@ func TestExitsPropagateFromOneNode(t *testing.T) {
 	testtier.Slow(t)
 	for _, witness := range []ring.Member{"a", "A"} {
 		tc := newTestCluster(t, "a", "b", "A", "B")
-		runs := manyRuns(1000)
+		incarnations := manyRuns(1000)
 		for _, c := range tc.cores {
-			c.roster.MarkMissing(tc.now, convertRuns[quorum.Run](runs[:100]), true)
-			c.roster.MarkMissing(tc.now, convertRuns[quorum.Run](runs[100:]), false)
+			c.roster.MarkMissing(tc.now, convertIncarnations[quorum.Incarnation](incarnations[:100]), true)
+			c.roster.MarkMissing(tc.now, convertIncarnations[quorum.Incarnation](incarnations[100:]), false)
 		}
-		for _, r := range runs {
-			tc.cores[witness].Gone(tc.now, r)
+		for _, r := range incarnations {
+			tc.cores[witness].MarkExited(tc.now, r)
 		}
 		tc.advance(8 * time.Second)
 		for id, c := range tc.cores {
@@ -81,8 +81,8 @@ func TestUnseenExitsOfMostVotersNeedGatewaysReport(t *testing.T) {
 	delete(tc.cores, "b")
 	delete(tc.cores, "c")
 	tc.setMembers("a", "G")
-	a.Gone(tc.now, Run{ID: "b", Boot: 1})
-	a.Gone(tc.now, Run{ID: "c", Boot: 1})
+	a.MarkExited(tc.now, Incarnation{ID: "b", Boot: 1})
+	a.MarkExited(tc.now, Incarnation{ID: "c", Boot: 1})
 	if tc.advance(3 * time.Second); a.IsDeciding(tc.now) {
 		t.Error("a decides before the gateway has reported")
 	}

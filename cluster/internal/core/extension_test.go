@@ -76,7 +76,7 @@ func TestHeartbeatsSlowDownWithRoundTrips(t *testing.T) {
 	tc.advance(15 * time.Second)
 	sent := map[ring.Member]int{}
 	tc.drop = func(from, to ring.Member, m *Message) bool {
-		if to == "b" && m.Kind == Beat {
+		if to == "b" && m.Kind == Heartbeat {
 			sent[from]++
 		}
 		return false

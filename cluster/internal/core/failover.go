@@ -142,7 +142,7 @@ func (q *partition) describeAll(now bucket.Instant) (all [3]description) {
 
 // mayBootstrap reports whether this node may start never-held partitions.
 func (n *Core) mayBootstrap(now bucket.Instant) bool {
-	return n.bootstrapped || n.Founder || now.Sub(n.viewAt) >= n.Found
+	return n.bootstrapped || n.MayBootstrap || now.Sub(n.viewAt) >= n.BootstrapWait
 }
 
 // AllHeld reports whether every partition is known to have had a holder. If so, a partition whose
@@ -160,9 +160,9 @@ func (n *Core) AllHeld() bool {
 	return true
 }
 
-// HearAllHeld records another member's AllHeld. A new node needs it before serving, because it
+// ObserveAllHeld records another member's AllHeld. A new node needs it before serving, because it
 // learns only about the partitions that it claims.
-func (n *Core) HearAllHeld() {
+func (n *Core) ObserveAllHeld() {
 	n.allHeld = true
 	n.cancelRestart()
 }
@@ -274,9 +274,9 @@ func (n *Core) mayBeBehind(floor copyFloor, term Term, local []description, repo
 }
 
 // orphanTerm returns q's starting term. isExact means it starts from a replica or a current journaled copy.
-func (n *Core) orphanTerm(now bucket.Instant, q *partition, how How, isExact bool) Term {
+func (n *Core) orphanTerm(now bucket.Instant, q *partition, how MoveCause, isExact bool) Term {
 	switch term := max(q.term, q.saved().get().Term()); {
-	case how == Founded && term == 0 && !n.saved.outlastsRuns: // no copy from an earlier cluster can turn up
+	case how == Founded && term == 0 && !n.saved.isPersistent: // no copy from an earlier cluster can turn up
 		return 1
 	case how == Cold, !isExact:
 		return n.newEra(now, term)
@@ -297,14 +297,14 @@ func (n *Core) closePartition(p int, term Term) {
 	n.routes.publish(p)
 }
 
-// A Takeover is a partition held at Term but not yet served, after a failover or a stall: see ReportDoubt.
+// A Takeover is a partition held at Term but not yet served, after a failover or a stall: see ReportStall.
 type Takeover struct {
 	Partition ring.Partition
 	Term      Term
 }
 
 // Takeovers returns the takeovers since the last call. They require Config.AwaitCharges or
-// Config.Pause. Holds is false for them until Open, so that the caller can first collect the
+// Config.StallAfter. Holds is false for them until Open, so that the caller can first collect the
 // charges that other nodes admitted while degraded.
 func (n *Core) Takeovers() []Takeover {
 	all := n.takeovers
@@ -320,7 +320,7 @@ func (n *Core) Open(all []Takeover) {
 		case q.closure == afterFailover:
 			q.closure = notClosed
 			n.routes.publish(int(t.Partition))
-		case q.closure == afterStall && n.IsDoubtReported():
+		case q.closure == afterStall && n.IsStallReported():
 			n.stall.end()
 		}
 	}

@@ -88,7 +88,7 @@ func (n *Core) awaitFence(now bucket.Instant, m *member) {
 	// Failed members disappear one by one. If m's view was this node's when m fell silent, or just before, it
 	// implies no unseen members.
 	isJustBehind := m.epoch == m.shared.epoch && max(m.respondedAt, m.ackedAt).Sub(m.shared.leftAt) < n.Fence/2
-	sawOthers := m.epoch != n.epoch && m.epoch != 0 && !isJustBehind || m.hasContact && now-n.nonMemberAt < bucket.Instant(2*n.Beat)
+	sawOthers := m.epoch != n.epoch && m.epoch != 0 && !isJustBehind || m.hasContact && now-n.nonMemberAt < bucket.Instant(2*n.Heartbeat)
 	until := m.respondedAt + bucket.Instant(n.Fence+drift)
 	if sawOthers {
 		until = max(until, min(now, until)+bucket.Instant(n.Fence)) // m hands nothing off once fenced

@@ -53,7 +53,7 @@ func TestRetryAtBranchReplacesUnconfirmedAttempt(t *testing.T) {
 		r := bucket.Request{Key: "k", Limit: bucket.Limit{Burst: 10}, Cost: 3, Reserve: time.Hour, Durability: bucket.Sync}
 		reserve := func(c *Core, id string, by uint64) []store.Hold {
 			r.ID = id
-			holds, err := c.Store.TakeFor(s.now, []store.Item{{Partition: p, Request: &r}}, store.Attempt{Asker: by, Number: 1})
+			holds, err := c.Store.TakeFor(s.now, []store.Item{{Partition: p, Request: &r}}, store.Attempt{Coordinator: by, Number: 1})
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -24,14 +24,14 @@ func (tc *loadedCluster) reportCrashTo(ids ...ring.Member) {
 	for _, id := range ids {
 		tc.views[id] = slices.DeleteFunc(slices.Clone(tc.views[id]), func(m Member) bool { return m.ID == "g" })
 		tc.updateView(id)
-		tc.cores[id].Gone(tc.now, Run{ID: "g", Boot: 1})
+		tc.cores[id].MarkExited(tc.now, Incarnation{ID: "g", Boot: 1})
 	}
 }
 
 // roundTrip delivers only the messages already queued, without advancing time.
 func (tc *loadedCluster) roundTrip() {
 	tc.t.Helper()
-	out := map[ring.Member][]Out{}
+	out := map[ring.Member][]Envelope{}
 	for id, c := range tc.cores {
 		out[id] = c.Outbox()
 	}

@@ -26,13 +26,13 @@ func abandonFailover(t *testing.T) (tc *testCluster, p int) {
 	}
 	tc.setMembers("b", "c")
 	for _, id := range []ring.Member{"b", "c"} {
-		tc.cores[id].Gone(tc.now, Run{ID: "a", Boot: 1})
+		tc.cores[id].MarkExited(tc.now, Incarnation{ID: "a", Boot: 1})
 	}
 	tc.advance(200 * time.Millisecond)
 	if c.parts[p].state != stale {
 		t.Fatalf("partition %d has the state %d at c, want a fetched replica", p, c.parts[p].state)
 	}
-	if _, _, err := a.Store.Give(tc.now, p, &bucket.Request{Key: "k", Limit: bucket.Limit{Burst: 10}, Cost: 4}); err != nil {
+	if _, _, err := a.Store.Credit(tc.now, p, &bucket.Request{Key: "k", Limit: bucket.Limit{Burst: 10}, Cost: 4}); err != nil {
 		t.Fatal(err)
 	}
 	return tc, p

@@ -41,7 +41,7 @@ func TestForgetMember(t *testing.T) {
 	if got := tc.cores["a"].Held() + d.Held(); got != simPartitions {
 		t.Errorf("a and d hold %s, want all", tc.countHeld())
 	}
-	moved := func(h How) uint64 { return tc.cores["a"].stats.counts.Moved[h] + d.stats.counts.Moved[h] }
+	moved := func(h MoveCause) uint64 { return tc.cores["a"].stats.counts.Moved[h] + d.stats.counts.Moved[h] }
 	if moved(Cold) == 0 || moved(Founded) != founded {
 		t.Errorf("%d partitions started cold, %d were bootstrapped after %d at the start; want some, and no more",
 			moved(Cold), moved(Founded), founded)

@@ -51,7 +51,7 @@ func (tc *testCluster) drainAndCrash(leaver, dies ring.Member, messages int) {
 		if from != dies && to != dies {
 			return false
 		}
-		if m.Kind != Beat {
+		if m.Kind != Heartbeat {
 			messages--
 		}
 		return messages < 0 || from == dies && m.Kind == Replicate
@@ -97,7 +97,7 @@ func TestSameTermOnBothSides(t *testing.T) {
 	tc.advance(time.Second)
 	tc.drop = nil
 	tc.settle()
-	if got := tc.countReplicas(); got != simPartitions || tc.cores["b"].Keeps() {
+	if got := tc.countReplicas(); got != simPartitions || tc.cores["b"].MustStay() {
 		t.Errorf("%d replicas, want %d; b keeps %d", got, simPartitions, tc.cores["b"].Kept())
 	}
 }

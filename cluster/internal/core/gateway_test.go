@@ -18,7 +18,7 @@ func TestGatewaysDoNotVote(t *testing.T) {
 	tc := newTestCluster(t, append(append([]ring.Member{}, holders...), gateways...)...)
 	before := tc.holders()
 	tc.dropReply = func(from, to ring.Member, m *Message) bool {
-		if isGateway(to) || isGateway(from) && m.Kind != Beat {
+		if isGateway(to) || isGateway(from) && m.Kind != Heartbeat {
 			t.Errorf("%s to %s: %s", from, to, m.Kind.name())
 		}
 		return false
@@ -49,7 +49,7 @@ func TestGatewayHeartbeatRate(t *testing.T) {
 	tc := newTestCluster(t, "a", "b", "c", "A", "B")
 	beats := map[string]int{}
 	tc.dropReply = func(from, to ring.Member, m *Message) bool {
-		if m.Kind == Beat {
+		if m.Kind == Heartbeat {
 			beats[fmt.Sprintf("%s %s", from, to)]++
 		}
 		return false
@@ -131,12 +131,12 @@ func TestRestartInOtherRoleCountsOnce(t *testing.T) {
 func TestMissingGatewayListIsPaginated(t *testing.T) {
 	testtier.Long(t)
 	tc := newTestCluster(t, "a", "b")
-	var many []Run
+	var many []Incarnation
 	for i := range quorum.MaxMissing + 10 {
-		many = append(many, Run{ID: ring.Member(fmt.Sprintf("%0128d", i)), Boot: 1})
+		many = append(many, Incarnation{ID: ring.Member(fmt.Sprintf("%0128d", i)), Boot: 1})
 	}
 	tc.cores["a"].reporter.learnAbsent(tc.now, nil, many, nil)
-	tc.advance(2 * quorum.MaxMissing / (maxGatewayBytes / (128 + runBytes)) * time.Second)
+	tc.advance(2 * quorum.MaxMissing / (maxGatewayBytes / (128 + incarnationBytes)) * time.Second)
 	for id, c := range tc.cores {
 		if got := len(c.Absent(tc.now)); got != quorum.MaxMissing {
 			t.Errorf("%s misses %d gateways, want %d", id, got, quorum.MaxMissing)
@@ -167,7 +167,7 @@ func TestGatewayFollowsMoves(t *testing.T) {
 	for _, joined := range []ring.Member{"b", "c"} {
 		p := ring.Partition(strings.Index(tc.holders(), string(joined)))
 		_, term := tc.cores[joined].Route(p)
-		tc.cores["G"].Learn(p, joined, term)
+		tc.cores["G"].RecordRedirect(p, joined, term)
 	}
 	if routes() != tc.holders() {
 		t.Errorf("after the moves G routes to %s, want %s", routes(), tc.holders())
@@ -200,12 +200,12 @@ func TestGatewayHearsLateReply(t *testing.T) {
 	g := tc.cores["G"]
 	tc.delay = time.Hour
 	tc.advance(3 * time.Second)
-	if g.Hears(tc.now, "a") {
+	if g.IsResponsive(tc.now, "a") {
 		t.Fatal("the gateway hears a silent holder")
 	}
 	first := tc.inTransit[slices.IndexFunc(tc.inTransit, func(d delayed) bool { return d.from == "G" && d.To == "a" })]
-	tc.deliver(first.from, first.Out)
-	if !g.Hears(tc.now+bucket.Instant(g.Call), "a") || g.Hears(tc.now+bucket.Instant(time.Minute), "a") {
+	tc.deliver(first.from, first.Envelope)
+	if !g.IsResponsive(tc.now+bucket.Instant(g.GatewayHeartbeat), "a") || g.IsResponsive(tc.now+bucket.Instant(time.Minute), "a") {
 		t.Error("the reply does not count from its arrival until the next one is overdue")
 	}
 }

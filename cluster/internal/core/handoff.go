@@ -115,7 +115,7 @@ func (n *Core) onHandoffReply(now bucket.Instant, m *member, msg *Message, r *Re
 			continue
 		}
 		switch {
-		case !q.outgoing().get().isLastAttempt(pl) && (r == nil || slices.Contains(r.Partly, pl.Partition)): // a later attempt is in flight
+		case !q.outgoing().get().isLastAttempt(pl) && (r == nil || slices.Contains(r.Partial, pl.Partition)): // a later attempt is in flight
 		case r == nil: // outcome unknown: resend
 			q.outgoing().edit().onLost()
 			n.queueHandoff(m, p)
@@ -125,11 +125,11 @@ func (n *Core) onHandoffReply(now bucket.Instant, m *member, msg *Message, r *Re
 				term = raised.Term
 			}
 			n.completeHandoff(now, p, term)
-		case slices.Contains(r.Partly, pl.Partition):
+		case slices.Contains(r.Partial, pl.Partition):
 			if q.outgoing().edit().onAcked() { // a delayed parcel made m discard part of this attempt
 				n.queueHandoff(m, p)
 			}
-		case slices.Contains(r.Never, pl.Partition) && !q.outgoing().get().isStale && q.term == q.ownTerm:
+		case slices.Contains(r.Rejected, pl.Partition) && !q.outgoing().get().isStale && q.term == q.ownTerm:
 			// No attempt arrived, since m never had their shared term. None can arrive later, since
 			// m has voided their claims.
 			before := q.replication.get()

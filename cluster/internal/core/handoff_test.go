@@ -117,7 +117,7 @@ func TestFencedSenderRestoresSpendOfLostHandoff(t *testing.T) {
 		if c := s.cores[id]; c.parts[p].replica.get().Exists() {
 			silent = append(silent, string(id))
 		} else if c != sender {
-			c.Learn(ring.Partition(p), sent.receiver.id, sent.term) // as from an older release's redirect
+			c.RecordRedirect(ring.Partition(p), sent.receiver.id, sent.term) // as from an older release's redirect
 		}
 	}
 	s.drop = func(from, to ring.Member, m *Message) bool {
@@ -326,8 +326,8 @@ func TestHandoffSkipsOnlyLaterTerms(t *testing.T) {
 		tc.setMembers("a", "b", "c", "d")
 		out := tc.delayHandoff("a", "c")
 		p, sentFor := out.Msg.Parts[0].Partition, out.Msg.Parts[0].Term
-		c.Learn(p, "a", sentFor+heardAhead)
-		tc.cores["a"].Done(tc.now, out, c.Tell(tc.now, "a", out.Msg))
+		c.RecordRedirect(p, "a", sentFor+heardAhead)
+		tc.cores["a"].Done(tc.now, out, c.Receive(tc.now, "a", out.Msg))
 
 		want := versionAt(sentFor+wantAhead, copies.First)
 		if held, kept := c.parts[p].ownTerm, tc.cores["a"].parts[p].replica.get().Full; held != want.Term || kept != want {

@@ -61,7 +61,7 @@ func (tc *handoffCluster) commit() bool {
 		if o.Msg == nil {
 			return true
 		}
-		r := tc.cores[o.To].Tell(tc.now, tc.sender.Self, o.Msg)
+		r := tc.cores[o.To].Receive(tc.now, tc.sender.Self, o.Msg)
 		tc.sender.Done(tc.now, o, r)
 		if r.Confirms(0) {
 			return true
@@ -93,7 +93,7 @@ func TestAnnouncedHandoffKeepsSpend(t *testing.T) {
 		tc := newHandoffCluster(t)
 		from := tc.cores[tc.pair[1]]
 		part := Parcel{Term: from.parts[0].term, Round: from.seq, Chunks: 2}
-		tc.cores[tc.others[i]].Tell(tc.now, from.Self, &Message{Kind: Replicate, Boot: from.Boot, Round: from.seq, Parts: []Parcel{part}})
+		tc.cores[tc.others[i]].Receive(tc.now, from.Self, &Message{Kind: Replicate, Boot: from.Boot, Round: from.seq, Parts: []Parcel{part}})
 		tc.announceAndCrash()
 	}
 }
@@ -141,7 +141,7 @@ func TestConfirmationAfterHandoff(t *testing.T) {
 	p := slices.IndexFunc(sender.parts, func(q partition) bool { return q.state == holding })
 	tc.takeTokens(p, "k", 1)
 	o, _ := sender.Copy(tc.now, ring.Partition(p), "k", "", false)
-	r := tc.cores[o.To].Tell(tc.now, "a", o.Msg)
+	r := tc.cores[o.To].Receive(tc.now, "a", o.Msg)
 	tc.setMembers("-a", "b", "c")
 	tc.advance(500 * time.Millisecond)
 	sender.Done(tc.now, o, r)

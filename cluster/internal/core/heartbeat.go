@@ -19,12 +19,12 @@ func (n *Core) sendHeartbeats(now bucket.Instant, interval time.Duration) {
 	}
 }
 
-// sendHeartbeat reports missing voters to m, and other missing members once per Config.Call.
+// sendHeartbeat reports missing voters to m, and other missing members once per Config.GatewayHeartbeat.
 func (n *Core) sendHeartbeat(now bucket.Instant, m *member) {
 	msg := n.reporter.newHeartbeat(now, m)
 	m.heartbeatAt = now
-	if now-m.gatewaysAt >= bucket.Instant(n.Call) {
-		m.gatewaysAt, msg.Gates = now, n.reporter.missingNonVoters(now)
+	if now-m.gatewaysAt >= bucket.Instant(n.GatewayHeartbeat) {
+		m.gatewaysAt, msg.MissingNonVoters = now, n.reporter.missingNonVoters(now)
 	}
 	n.queueMessage(now, m, msg)
 }
@@ -45,7 +45,7 @@ func (n *Core) nextHeartbeat(now, latest bucket.Instant) bucket.Instant {
 	for _, m := range n.order {
 		due := n.heartbeatDue(m, interval)
 		if n.canSkipHeartbeat(now, m) {
-			due = max(due, min(m.ackedAt+bucket.Instant(n.Fence/timing.HeartbeatsPerFence), m.heartbeatAt+bucket.Instant(n.Call)))
+			due = max(due, min(m.ackedAt+bucket.Instant(n.Fence/timing.HeartbeatsPerFence), m.heartbeatAt+bucket.Instant(n.GatewayHeartbeat)))
 		}
 		latest = min(latest, due)
 	}
@@ -53,11 +53,11 @@ func (n *Core) nextHeartbeat(now, latest bucket.Instant) bucket.Instant {
 }
 
 // canSkipHeartbeat reports whether another recent response from m has extended the fencing
-// deadline. Only heartbeats report missing members, so one is still sent per Config.Call, and none
+// deadline. Only heartbeats report missing members, so one is still sent per Config.GatewayHeartbeat, and none
 // is skipped during churn.
 func (n *Core) canSkipHeartbeat(now bucket.Instant, m *member) bool {
 	return m.ackedAt > m.heartbeatAt && now.Sub(m.ackedAt) < n.Fence/timing.HeartbeatsPerFence &&
-		now.Sub(m.heartbeatAt) < n.Call && m.epoch == n.epoch &&
+		now.Sub(m.heartbeatAt) < n.GatewayHeartbeat && m.epoch == n.epoch &&
 		!n.hasChurn(now) && n.agreement.IsSteady(m.id)
 }
 
@@ -78,7 +78,7 @@ func SlowRoundTrip(n *Core) time.Duration { return n.roster.Fences().SlowRoundTr
 // that holders can distinguish its exit from a network partition.
 func (n *Core) heartbeatInterval(now bucket.Instant) time.Duration {
 	if n.Gateway && !n.leaving && (n.Size() == 0 || n.voters.IsInView()) { // otherwise its voter set may be outdated
-		return max(n.Call, SlowRoundTrip(n))
+		return max(n.GatewayHeartbeat, SlowRoundTrip(n))
 	}
 	if n.Gateway {
 		return max(n.steadyHeartbeat(), SlowRoundTrip(n))
@@ -87,26 +87,26 @@ func (n *Core) heartbeatInterval(now bucket.Instant) time.Duration {
 	if n.fence.quiet || n.IsAdmitted() && n.viewsAgree() && !n.hasChurn(now) {
 		return n.steadyHeartbeat()
 	}
-	return n.Beat
+	return n.Heartbeat
 }
 
 // steadyHeartbeat returns the interval under stable membership. It tolerates three consecutive
 // losses. It grows with an extended fence, so that heartbeats add less load to slow nodes.
 func (n *Core) steadyHeartbeat() time.Duration {
-	slow := min(SlowRoundTrip(n), n.roster.Fences().Own()/timing.HeartbeatsPerFence, n.Call)
-	return max(n.Fence/timing.HeartbeatsPerFence, n.Beat, slow)
+	slow := min(SlowRoundTrip(n), n.roster.Fences().Own()/timing.HeartbeatsPerFence, n.GatewayHeartbeat)
+	return max(n.Fence/timing.HeartbeatsPerFence, n.Heartbeat, slow)
 }
 
 // maxInflight limits outstanding messages to a silent member before heartbeats stop. Bulk messages
 // may wait for its disk, and have their own limit.
 const maxInflight = 16
 
-// Hears reports whether id's next heartbeat is less than a fence overdue. Any message or
+// IsResponsive reports whether id's next heartbeat is less than a fence overdue. Any message or
 // response counts. Gateways do not hear each other. A holder that has announced its exit is not
 // heard, so that it leaves the view with gossip even if it still responds.
-func (n *Core) Hears(now bucket.Instant, id ring.Member) bool {
+func (n *Core) IsResponsive(now bucket.Instant, id ring.Member) bool {
 	var at bucket.Instant
-	interval := n.Call
+	interval := n.GatewayHeartbeat
 	switch m := n.members[id]; {
 	case m != nil && n.agreement.IsStopping(id):
 		return false
@@ -125,7 +125,7 @@ func (n *Core) Hears(now bucket.Instant, id ring.Member) bool {
 func (n *Core) expireContacts(now bucket.Instant) {
 	n.noticeBlindSpot(now) // it needs to know who was heard before a stall
 	for _, m := range n.order {
-		if !n.Hears(now, m.id) {
+		if !n.IsResponsive(now, m.id) {
 			m.heardAt = quorum.Never
 		}
 	}

@@ -16,7 +16,7 @@ func TestReplicationReplacesHeartbeats(t *testing.T) {
 	beatsIn := func(d time.Duration) float64 {
 		tc.resetCounts()
 		tc.advance(d)
-		return tc.sent[Beat] / d.Seconds() / float64(len(tc.nodes)*(len(tc.nodes)-1))
+		return tc.sent[Heartbeat] / d.Seconds() / float64(len(tc.nodes)*(len(tc.nodes)-1))
 	}
 	tc.load = 200
 	tc.advance(3 * time.Second)
@@ -30,9 +30,9 @@ func TestReplicationReplacesHeartbeats(t *testing.T) {
 	}
 	tc.load = 200
 	for _, n := range tc.nodes {
-		n.core.roster.MarkMissing(tc.now, []quorum.Run{{ID: "ended", Boot: 1}}, true)
+		n.core.roster.MarkMissing(tc.now, []quorum.Incarnation{{ID: "ended", Boot: 1}}, true)
 	}
-	tc.nodes[0].core.Gone(tc.now, Run{ID: "ended", Boot: 1})
+	tc.nodes[0].core.MarkExited(tc.now, Incarnation{ID: "ended", Boot: 1})
 	if got := beatsIn(time.Second); got < 8 {
 		t.Errorf("after the end of a member a node sends another %.1f heartbeats per second, want 10", got)
 	}
@@ -49,7 +49,7 @@ func TestMessagesPerCheck(t *testing.T) {
 	tc.advance(time.Second)
 	tc.resetCounts()
 	tc.advance(4 * time.Second)
-	if got := (tc.sent[Beat] + tc.sent[Replicate]) / 4000; got > 0.6 || tc.changes < 3500 {
+	if got := (tc.sent[Heartbeat] + tc.sent[Replicate]) / 4000; got > 0.6 || tc.changes < 3500 {
 		t.Errorf("%.2f messages for each check, with %v of 4000 changes; want at most 0.6", got, tc.changes)
 	}
 }
@@ -67,7 +67,7 @@ func TestHears(t *testing.T) {
 		b, gate bool
 	}{{time.Second, true, true}, {2300 * time.Millisecond, false, false}} {
 		now := tc.now + bucket.Instant(want.after)
-		if b, gate, x := a.Hears(now, "b"), a.Hears(now, "G"), a.Hears(now, "x"); b != want.b || gate != want.gate || x {
+		if b, gate, x := a.IsResponsive(now, "b"), a.IsResponsive(now, "G"), a.IsResponsive(now, "x"); b != want.b || gate != want.gate || x {
 			t.Errorf("after %v a hears b: %v, G: %v, x: %v; want %v, %v and false", want.after, b, gate, x, want.b, want.gate)
 		}
 	}
@@ -83,7 +83,7 @@ func TestViewChangeDoesNotReviveSilentMember(t *testing.T) {
 	tc.expectsLoad = true
 	tc.setView("a b d", "a b c d")
 	for _, id := range []ring.Member{"a", "d"} {
-		if c := tc.cores[id]; c.Hears(tc.now, "c") || !c.Hears(tc.now+bucket.Instant(3*time.Second), "b") {
+		if c := tc.cores[id]; c.IsResponsive(tc.now, "c") || !c.IsResponsive(tc.now+bucket.Instant(3*time.Second), "b") {
 			t.Errorf("%s must extend its timeout for b, but not for the silent c", id)
 		}
 	}

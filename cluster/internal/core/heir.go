@@ -18,7 +18,7 @@ func (n *Core) onReplicate(now bucket.Instant, from *member, msg *Message, r *Re
 		p := int(pl.Partition)
 		q := &n.parts[p]
 		if last := max(q.term, q.floor.get().released.Term); last > pl.Term {
-			r.DeposedBy = append(r.DeposedBy, Place{Partition: pl.Partition, Term: last, Holder: q.holder.name()})
+			r.DeposedBy = append(r.DeposedBy, PartitionInfo{Partition: pl.Partition, Term: last, Holder: q.holder.name()})
 			continue
 		}
 		if !q.replica.get().Exists() && pl.Term == q.floor.get().released.Term && msg.Round < q.floor.get().released.Seq {
@@ -28,7 +28,7 @@ func (n *Core) onReplicate(now bucket.Instant, from *member, msg *Message, r *Re
 			continue
 		}
 		if pl.needsFullReplica() && q.hasRival(from, pl.Term) {
-			r.DeposedBy = append(r.DeposedBy, Place{Partition: pl.Partition, Term: pl.Term})
+			r.DeposedBy = append(r.DeposedBy, PartitionInfo{Partition: pl.Partition, Term: pl.Term})
 			continue
 		}
 		if q.state == sending && n.provesHandoff(now, from, pl) {
@@ -95,7 +95,7 @@ func (n *Core) assembleReplica(now bucket.Instant, from *member, pl *Parcel) *Pa
 	if pl.Chunks <= 1 {
 		return pl
 	}
-	if a := n.assemblies.add(now, Run{ID: from.id, Boot: from.boot}, pl); a != nil {
+	if a := n.assemblies.add(now, Incarnation{ID: from.id, Boot: from.boot}, pl); a != nil {
 		return a.parcel()
 	}
 	return nil

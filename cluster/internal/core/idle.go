@@ -9,11 +9,11 @@ import (
 
 // This file lets a node without work tick less often.
 
-// Rest returns how long to wait for the next Tick; call it right after Tick. The result is
+// NextTick returns how long to wait for the next Tick; call it right after Tick. The result is
 // Config.Tick while there is work, and a fraction of that during a failover or merge backlog. When
-// idle it is the time to the next heartbeat, at most Config.Call. If work arrives sooner, the Core
+// idle it is the time to the next heartbeat, at most Config.GatewayHeartbeat. If work arrives sooner, the Core
 // calls Config.Wake, and Tick must follow within Config.Tick.
-func (n *Core) Rest(now bucket.Instant) time.Duration {
+func (n *Core) NextTick(now bucket.Instant) time.Duration {
 	rest := n.idleFor(now)
 	n.expectTick(now, rest)
 	if len(n.claim.orphans) > 0 || n.backlog.hasMerges || n.backlog.hasBranches {
@@ -37,7 +37,7 @@ func (n *Core) idleFor(now bucket.Instant) time.Duration {
 		return n.Config.Tick
 	}
 	n.fence.quiet = n.viewsAgree()
-	next := now + bucket.Instant(n.Call)
+	next := now + bucket.Instant(n.GatewayHeartbeat)
 	if !n.Gateway {
 		next = min(next, bucket.Instant(n.fence.until.Load()))
 	}
@@ -84,5 +84,5 @@ func (m *member) hasPendingMessages() bool {
 	return m.bulk-m.changing+len(m.handoffs)+len(m.replicas)+len(m.fetches.order)+len(m.offers)+len(m.saved)+len(m.releases)+len(m.changes) > 0
 }
 
-// Stir wakes an idle Core before work that needs a Tick. It is cheap and safe for concurrent use.
-func (n *Core) Stir() { n.fence.wakeIfArmed() }
+// WakeIfIdle wakes an idle Core before work that needs a Tick. It is cheap and safe for concurrent use.
+func (n *Core) WakeIfIdle() { n.fence.wakeIfArmed() }

@@ -9,7 +9,7 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// An idleCluster ticks its cores only as Core.Rest schedules.
+// An idleCluster ticks its cores only as Core.NextTick schedules.
 type idleCluster struct {
 	*testCluster
 	next  map[ring.Member]bucket.Instant // next tick
@@ -32,7 +32,7 @@ func (tc *idleCluster) advance(d time.Duration) {
 			if tc.now >= tc.next[id] {
 				c.Tick(tc.now)
 				tc.ticks[id]++
-				tc.next[id] = tc.now + bucket.Instant(c.Rest(tc.now))
+				tc.next[id] = tc.now + bucket.Instant(c.NextTick(tc.now))
 			}
 		}
 		tc.exchange()
@@ -107,7 +107,7 @@ func TestQuietChangeCostsOneTick(t *testing.T) {
 func TestStallClosesPartitions(t *testing.T) {
 	tc := newIdleCluster(t, "a", "b", "c")
 	frozen := tc.cores["a"]
-	frozen.AwaitCharges, frozen.Pause = true, 50*time.Millisecond
+	frozen.AwaitCharges, frozen.StallAfter = true, 50*time.Millisecond
 	tc.advance(time.Second)
 	frozen.Open(frozen.Takeovers()) // from startup
 	held := frozen.Held()
@@ -125,7 +125,7 @@ func TestStallClosesPartitions(t *testing.T) {
 		if pause < frozen.Fence && len(frozen.takeovers) > 0 {
 			t.Errorf("after a pause of %v, charges are collected though no request needs them", pause)
 		}
-		frozen.ReportDoubt()
+		frozen.ReportStall()
 		closed := frozen.Takeovers()
 		if pause < frozen.Fence && (isLate != (len(closed) == held) || !isLate && len(closed) > 0) {
 			t.Errorf("after a pause of %v, %d of %d partitions are closed", pause, len(closed), held)
@@ -160,7 +160,7 @@ func TestGatewayKeepsNothing(t *testing.T) {
 	tc := newTestCluster(t, "a", "b", "c", "G")
 	tc.views["G"] = tc.views["G"][1:]
 	tc.updateView("G")
-	if tc.cores["G"].Keeps() {
+	if tc.cores["G"].MustStay() {
 		t.Error("Keeps = true, want false")
 	}
 }

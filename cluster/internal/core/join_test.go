@@ -30,7 +30,7 @@ func TestNoFailoverAfterHandoffToUnseenJoiner(t *testing.T) {
 	tc := newPartlyJoinedCluster(t)
 	delete(tc.cores, "a")
 	tc.setMembers("b")
-	tc.cores["b"].Gone(tc.now, Run{ID: "a", Boot: 1})
+	tc.cores["b"].MarkExited(tc.now, Incarnation{ID: "a", Boot: 1})
 	for range 10 {
 		tc.advance(20 * time.Millisecond)
 		if tc.hasTwoHolders() {
@@ -38,7 +38,7 @@ func TestNoFailoverAfterHandoffToUnseenJoiner(t *testing.T) {
 		}
 	}
 	tc.setMembers("b", "c")
-	tc.cores["c"].Gone(tc.now, Run{ID: "a", Boot: 1})
+	tc.cores["c"].MarkExited(tc.now, Incarnation{ID: "a", Boot: 1})
 	tc.settle()
 	if b, c := tc.cores["b"].Held(), tc.cores["c"].Held(); b+c != simPartitions || b == 0 || c == 0 {
 		t.Errorf("b holds %d and c %d partitions, want all between them", b, c)
@@ -75,15 +75,15 @@ func TestJoinersDetectLostPartitions(t *testing.T) {
 			t.Errorf("%s, a and b: %t, %t and %t, want all but %s to know that all partitions are held",
 				id, c.AllHeld(), tc.cores["a"].AllHeld(), tc.cores["b"].AllHeld(), id)
 		}
-		c.HearAllHeld()
+		c.ObserveAllHeld()
 	}
-	tc.drop = func(_, _ ring.Member, m *Message) bool { return m.Kind != Claim && m.Kind != Beat }
+	tc.drop = func(_, _ ring.Member, m *Message) bool { return m.Kind != Claim && m.Kind != Heartbeat }
 	tc.setMembers("a", "b", "c", "d", "e")
 	tc.advance(100 * time.Millisecond)
 	for _, id := range []ring.Member{"a", "b"} {
 		delete(tc.cores, id)
 		for _, c := range tc.cores {
-			c.Gone(tc.now, Run{ID: id, Boot: 1})
+			c.MarkExited(tc.now, Incarnation{ID: id, Boot: 1})
 		}
 	}
 	tc.drop = nil

@@ -17,7 +17,7 @@ import (
 //	the same, after a copy its end, with its description
 //	the same, but Stale    drops the copy at that term, which its holder has merged
 //	Release                announced versions and watermarks
-//	Beat                   the other holders (Missed), Fleet and SavesVoters
+//	Heartbeat                   the other holders (MissingVoters), Fleet and SavesVoters
 //
 // A Merge's own Round numbers the records of a run, so that Load can skip those that a snapshot
 // includes. Pre-journal snapshots have 0, and later changes to them are unknown.
@@ -26,9 +26,9 @@ type recorder struct {
 	config *Config
 	parts  []partition
 
-	number    uint64 // of the last record
-	holders   []Run  // as last recorded
-	clusterID Term   // as last recorded
+	number    uint64        // of the last record
+	holders   []Incarnation // as last recorded
+	clusterID Term          // as last recorded
 	basis     holdersBasis
 }
 
@@ -174,7 +174,7 @@ func (r *recorder) recordReleases(msg *Message) {
 
 // RecordFleet journals the cluster metadata, which snapshots lack. Call it at the start of each journal file.
 func (n *Core) RecordFleet() {
-	n.Journal(&Message{Kind: Beat, SavesVoters: true, Fleet: n.recorder.clusterID, Missed: n.recorder.holders})
+	n.Journal(&Message{Kind: Heartbeat, SavesVoters: true, Fleet: n.recorder.clusterID, MissingVoters: n.recorder.holders})
 	var announced []Parcel
 	for p := range n.parts {
 		if v := cmp.Or(n.parts[p].floor.get().announced, n.restart.announced[p]); v.Term > 0 {
@@ -198,18 +198,18 @@ func (n *Core) recordHolders() {
 	if n.Journal == nil || n.rings.table == nil || n.sealed || n.restart.isActive || !n.IsAdmitted() || basis == r.basis {
 		return
 	}
-	runs := slices.DeleteFunc(convertRuns[Run](n.voters.Runs()), func(r Run) bool { return r.ID == n.Self })
+	incarnations := slices.DeleteFunc(convertIncarnations[Incarnation](n.voters.Incarnations()), func(r Incarnation) bool { return r.ID == n.Self })
 	if n.leaving && !basis.holdsAll {
 		for _, was := range r.holders {
-			if !slices.ContainsFunc(runs, func(r Run) bool { return r.ID == was.ID }) {
-				runs = append(runs, was)
+			if !slices.ContainsFunc(incarnations, func(r Incarnation) bool { return r.ID == was.ID }) {
+				incarnations = append(incarnations, was)
 			}
 		}
 	}
 	fleet := cmp.Or(n.clusterID, r.clusterID)
 	r.basis = basis
-	if fleet != r.clusterID || n.restart.hasOlderFiles || !slices.Equal(runs, r.holders) {
-		r.holders, r.clusterID, n.restart.hasOlderFiles = runs, fleet, false
-		n.Journal(&Message{Kind: Beat, SavesVoters: true, Fleet: fleet, Missed: runs})
+	if fleet != r.clusterID || n.restart.hasOlderFiles || !slices.Equal(incarnations, r.holders) {
+		r.holders, r.clusterID, n.restart.hasOlderFiles = incarnations, fleet, false
+		n.Journal(&Message{Kind: Heartbeat, SavesVoters: true, Fleet: fleet, MissingVoters: incarnations})
 	}
 }

@@ -17,14 +17,14 @@ func TestLeaseHold(t *testing.T) {
 	}{
 		"nothing happens":     {func(*Lease) {}, true, 100},
 		"no response yet":     {func(l *Lease) { l.Report(now) }, true, 100},
-		"more is lent":        {func(l *Lease) { l.Answered(now, l.Report(now), 150, LeaseFor) }, true, 150},
-		"less is lent":        {func(l *Lease) { l.Answered(now, l.Report(now), 80, LeaseFor) }, false, 50},
-		"another holder":      {func(l *Lease) { l.Answered(now, l.Report(now), 0, LeaseFor) }, false, 0},
-		"the lease is over":   {func(l *Lease) { l.Answered(late, l.Report(late), 20, LeaseFor) }, false, 20},
+		"more is lent":        {func(l *Lease) { l.OnResponse(now, l.Report(now), 150, LeaseFor) }, true, 150},
+		"less is lent":        {func(l *Lease) { l.OnResponse(now, l.Report(now), 80, LeaseFor) }, false, 50},
+		"another holder":      {func(l *Lease) { l.OnResponse(now, l.Report(now), 0, LeaseFor) }, false, 0},
+		"the lease is over":   {func(l *Lease) { l.OnResponse(late, l.Report(late), 20, LeaseFor) }, false, 20},
 		"the lease was ended": {func(l *Lease) { l.End(now) }, false, 0},
 	} {
 		var l Lease
-		l.Answered(0, 0, 110, LeaseFor)
+		l.OnResponse(0, 0, 110, LeaseFor)
 		_, kept, _ := l.Hold(now, 10)
 		left, h, ok := l.Hold(now, 30)
 		kept.Keep()
@@ -40,7 +40,7 @@ func TestLeaseHold(t *testing.T) {
 
 func TestLeaseReturnFailsAfterReport(t *testing.T) {
 	var l Lease
-	l.Answered(0, 0, 100, LeaseFor)
+	l.OnResponse(0, 0, 100, LeaseFor)
 	_, round, _ := l.Spend(1, 10)
 	l.Spend(1, 20)
 	if !l.Return(10, round) || l.Report(1) != 80 || l.Return(20, round) || l.Left() != 80 {

@@ -52,7 +52,7 @@ func (tc *diskCluster) boot(ids ...ring.Member) {
 		}
 		tc.cores[id] = c
 		if isRunning {
-			c.HearAllHeld()
+			c.ObserveAllHeld()
 		}
 	}
 	tc.plantBug(tc.bug)
@@ -191,7 +191,7 @@ func reproHiddenHeir(t *testing.T, bug string) (shows bool) {
 	for range 3 {
 		tc.advance(100 * time.Millisecond)
 		o, _ := c.Copy(tc.now, 0, "team 0", "", false)
-		r := tc.cores[o.To].Tell(tc.now, c.Self, o.Msg)
+		r := tc.cores[o.To].Receive(tc.now, c.Self, o.Msg)
 		c.Done(tc.now, o, r)
 		shows = shows || r.Known && len(r.unconfirmed)+len(r.DeposedBy) == 0
 	}
@@ -277,7 +277,7 @@ func TestNextHeirHidesNoConfirmedChange(t *testing.T) {
 		c := tc.holder()
 		former := c.parts[0].replication.get().heir.id
 		take := func(key string) { tc.takeAt(c, 0, bucket.Request{Key: key, Limit: bucket.Limit{Burst: 10}, Cost: 1}) }
-		var late []Out
+		var late []Envelope
 		step := func() { // delivers all but the replication to the next heir
 			tc.now += bucket.Instant(simTick)
 			c.Tick(tc.now)
@@ -301,7 +301,7 @@ func TestNextHeirHidesNoConfirmedChange(t *testing.T) {
 			step()
 			take("sync")
 			o, _ := c.Copy(tc.now, 0, "sync", "", false)
-			r := tc.cores[o.To].Tell(tc.now, c.Self, o.Msg)
+			r := tc.cores[o.To].Receive(tc.now, c.Self, o.Msg)
 			if c.Done(tc.now, o, r); r.Confirms(0) {
 				confirmed = i + 1
 			}
@@ -310,7 +310,7 @@ func TestNextHeirHidesNoConfirmedChange(t *testing.T) {
 			t.Fatal("the former heir confirms nothing, although no full replica is in flight")
 		}
 		for _, o := range late {
-			tc.cores[o.To].Tell(tc.now, c.Self, o.Msg)
+			tc.cores[o.To].Receive(tc.now, c.Self, o.Msg)
 		}
 		tc.crash(c.Self, former)
 		st, _ := tc.holder().Store.State(tc.now, 0, "sync")

@@ -111,7 +111,7 @@ func (n *mergeNode) receive(keeper *Core, by way) {
 		n.recordTerm(0, q.replica.get().Term())
 	case byEvacuation:
 		for i, parcels := 0, n.send(keeper, Merge).Parts; i < len(parcels); i++ {
-			if a := n.assemblies.add(historyNow, Run{}, &parcels[i]); a != nil {
+			if a := n.assemblies.add(historyNow, Incarnation{}, &parcels[i]); a != nil {
 				EvacuationOf(n.Core).keep(historyNow, "b", 0, a.whole(Merge))
 			}
 		}

@@ -88,7 +88,7 @@ func (h *history) change(c *knownCopy) (times []int) {
 		cost := 1 + h.rng.Int64N(9)
 		if own := c.spendByBranch(key)[c.era]; isRefund && key != ofSliding && own > 1 {
 			cost = -1 - h.rng.Int64N(own-1)
-			_, _, _ = c.store.Give(historyNow, 0, historyRequest(key, -cost))
+			_, _, _ = c.store.Credit(historyNow, 0, historyRequest(key, -cost))
 		} else {
 			_, _ = c.store.Take(historyNow, 0, historyRequest(key, cost))
 		}

@@ -13,7 +13,7 @@ type Kind uint8
 
 // Message types.
 const (
-	Beat      Kind = iota // heartbeat
+	Heartbeat Kind = iota // reports liveness and missing members
 	Claim                 // requests the sender's target partitions
 	Handoff               // transfers partitions
 	Fetch                 // requests replicas for a failover
@@ -29,24 +29,24 @@ type Message struct {
 	Boot  uint64 // the sender's incarnation
 	Epoch uint64 // hash of the sender's view
 	Round uint64 // Claim, Fetch: the claim round; Replicate, Release: a sequence number
-	Fleet Term   // Beat, Handoff: the cluster ID
+	Fleet Term   // Heartbeat, Handoff: the cluster ID
 
-	Wanted []ring.Partition // Claim, Fetch: the partitions; Fetch lists the most urgent first
-	Missed []Run            // Beat: missing voters
-	Gone   []Run            // Beat: members that left or exited; evacuation: members that resigned to the sender
-	Gates  []Run            // Beat: missing gateways and other non-voters
-	Parts  []Parcel         // without buckets in a Release or an offer
+	Wanted           []ring.Partition // Claim, Fetch: the partitions; Fetch lists the most urgent first
+	MissingVoters    []Incarnation    // Heartbeat: missing voters
+	Exited           []Incarnation    // Heartbeat: members that left or exited; evacuation: members that resigned to the sender
+	MissingNonVoters []Incarnation    // Heartbeat: missing gateways and other non-voters
+	Parts            []Parcel         // without buckets in a Release or an offer
 
 	Awaited bool // a request waits for these changes
 
-	// SavesVoters, in stored data only, marks a journaled Beat from a release that saves voter sets.
+	// SavesVoters, in stored data only, marks a journaled Heartbeat from a release that saves voter sets.
 	// Its absence reveals a downgrade, which outdates the saved set.
 	SavesVoters bool
 
 	Stage    Stage // of the sender's admission
 	Inherits bool  // the sender is restarting the cluster from disk
 
-	Quorum string // Beat: the sender's state in the consensus on who votes
+	Quorum string // Heartbeat: the sender's state in the consensus on who votes
 
 	isEvacuation bool // Merge: copies that a leaving node sends unrequested; see evacuate.go
 	resigns      bool // evacuation: the sender has renounced its vote
@@ -57,7 +57,7 @@ func (m *Message) NeedsCommit() bool {
 	return m.Kind == Handoff && slices.ContainsFunc(m.Parts, func(pl Parcel) bool { return !pl.Stale })
 }
 
-// IsDescribed reports whether m describes each copy that its receiver would compare or merge. Tell
+// IsDescribed reports whether m describes each copy that its receiver would compare or merge. Receive
 // ignores any other message. A roll from d8c31b6a needs this check: its predecessor announces the same
 // protocol versions, but sends no descriptions.
 func (m *Message) IsDescribed() bool {
@@ -73,10 +73,10 @@ func (m *Message) IsDescribed() bool {
 	return true
 }
 
-func (m *Message) hasClusterID() bool { return m.Kind == Beat || m.Kind == Handoff }
+func (m *Message) hasClusterID() bool { return m.Kind == Heartbeat || m.Kind == Handoff }
 
-// A Run is one incarnation of an absent member.
-type Run struct {
+// An Incarnation is one process lifetime of an absent member.
+type Incarnation struct {
 	ID   ring.Member
 	Boot uint64
 	For  time.Duration // time since first missed, in whole milliseconds
@@ -98,8 +98,8 @@ type Parcel struct {
 
 	States   []store.State
 	Changes  []store.Change
-	IDs      []store.Remembered // request IDs; on the wire, also those of Changes
-	Reserved []store.Reserved   // reservations; likewise
+	IDs      []store.ChargedID // request IDs; on the wire, also those of Changes
+	Reserved []store.Reserved  // reservations; likewise
 
 	// attempt numbers the retries of a handoff. Their parcels must not be mixed, because omitting
 	// refilled buckets shifts the others.
@@ -153,36 +153,36 @@ type Reply struct {
 	Boot    uint64 // the receiver's incarnation
 	Founded bool   // some partition has had a holder
 
-	Missed []Run // Missed, Gone and Gates are as in Message
-	Gone   []Run
-	Gates  []Run
-	Places []Place          // Claim: parallel to Wanted
-	Taken  []ring.Partition // Handoff: fully received; Merge: merged or outdated
-	Partly []ring.Partition // Handoff: parcels outstanding
-	Never  []ring.Partition // Handoff: rejected, and never held at that term
+	MissingVoters    []Incarnation // MissingVoters, Exited and MissingNonVoters are as in Message
+	Exited           []Incarnation
+	MissingNonVoters []Incarnation
+	Partitions       []PartitionInfo  // Claim: parallel to Wanted
+	Taken            []ring.Partition // Handoff: fully received; Merge: merged or outdated
+	Partial          []ring.Partition // Handoff: parcels outstanding
+	Rejected         []ring.Partition // Handoff: rejected, and never held at that term
 
-	DeposedBy []Place // Replicate: rejected, with the higher term and its holder, or with a rival's equal term
+	DeposedBy []PartitionInfo // Replicate: rejected, with the higher term and its holder, or with a rival's equal term
 
-	Stage    Stage  // of the receiver's admission
-	Inherits bool   // the sender inherits its previous run's vote
-	Meeting  uint64 // session ID; changes after any view without the sender, and is 0 during one
-	Left     []Run  // Beat: the runs in Missed that were seen to leave
+	Stage     Stage         // of the receiver's admission
+	Inherits  bool          // the sender inherits its previous run's vote
+	SessionID uint64        // changes after any view without the sender, and is 0 during one
+	Left      []Incarnation // Heartbeat: those in MissingVoters that were seen to leave
 
-	Quorum string // as in Message; only a digest except for Beat
+	Quorum string // as in Message; only a digest except for Heartbeat
 
 	UpgradeHolders int // Claim: the holder count in a pre-journal snapshot, or 0
 
 	defersFailover bool             // Claim: a missing member may still serve, or a restart lacks its quorum
 	reports        []replicaReport  // Claim
 	awaited        []ring.Partition // Handoff: requests wait for these, so send them first
-	raisedTerms    []Place          // Handoff: taken at a higher term than was sent
+	raisedTerms    []PartitionInfo  // Handoff: taken at a higher term than was sent
 	unconfirmed    []ring.Partition // Replicate: retry these changes
 	wantedOffers   []ring.Partition // Merge: send the offered buckets
-	redirects      []Place          // Merge: not held here, with any known holder
+	redirects      []PartitionInfo  // Merge: not held here, with any known holder
 }
 
-// A Place is a node's knowledge of one partition.
-type Place struct {
+// A PartitionInfo is a node's knowledge of one partition.
+type PartitionInfo struct {
 	Partition ring.Partition
 	Status    Status
 	Term      Term        // highest known
@@ -191,8 +191,8 @@ type Place struct {
 }
 
 // placeOf returns p's entry, or nil.
-func placeOf(places []Place, p ring.Partition) *Place {
-	if i := slices.IndexFunc(places, func(at Place) bool { return at.Partition == p }); i >= 0 {
+func placeOf(places []PartitionInfo, p ring.Partition) *PartitionInfo {
+	if i := slices.IndexFunc(places, func(at PartitionInfo) bool { return at.Partition == p }); i >= 0 {
 		return &places[i]
 	}
 	return nil
@@ -203,8 +203,8 @@ type Status uint8
 
 // Claim statuses.
 const (
-	Nothing Status = iota // the node does not have the partition
-	Sends                 // it will hand it off
-	Keeps                 // it has or expects it, and will not hand it off
+	NotHeld     Status = iota // the node does not have the partition
+	WillHandOff               // it will hand it off
+	WillKeep                  // it has or expects it, and will not hand it off
 	statuses
 )

@@ -61,7 +61,7 @@ func newWaveCluster(t *testing.T, seed uint64, older int) *waveCluster {
 func (w *waveCluster) join(id ring.Member) {
 	w.boots[id] = uint64(len(w.boots) + 1)
 	c := w.start(id, len(w.cores) == 0)
-	c.Pace = parcelCost << (2 + w.rng.IntN(6)) // 4 to 128 partitions per second, so that full replicas queue up
+	c.MoveRate = parcelCost << (2 + w.rng.IntN(6)) // 4 to 128 partitions per second, so that full replicas queue up
 	c.sizes = transferSizes{parcelEntries: 1, messageParcels: w.messageParcels, sortsKeys: true}
 	w.updateViews()
 }
@@ -82,7 +82,7 @@ func (w *waveCluster) exit(ids ...ring.Member) {
 	w.updateViews()
 	for _, c := range w.cores {
 		for _, id := range ids {
-			c.Gone(w.now, Run{ID: id, Boot: w.boots[id]})
+			c.MarkExited(w.now, Incarnation{ID: id, Boot: w.boots[id]})
 		}
 	}
 }
@@ -165,7 +165,7 @@ func (w *waveCluster) step(requests int) {
 		w.checkOlderCopies(p)
 	}
 	for _, id := range sortedKeys(w.cores) {
-		if c := w.cores[id]; w.draining[id] && c.Drained() && !c.Keeps() {
+		if c := w.cores[id]; w.draining[id] && c.Drained() && !c.MustStay() {
 			w.exit(id)
 		}
 	}
@@ -182,7 +182,7 @@ func (w *waveCluster) delayFills() {
 	w.overtaken = slices.DeleteFunc(w.overtaken, func(d delayed) bool {
 		isDue := w.now.Sub(d.Sent) >= w.delay && w.rng.IntN(4) == 0
 		if isDue {
-			w.deliver(d.from, d.Out)
+			w.deliver(d.from, d.Envelope)
 		}
 		return isDue
 	})
@@ -305,7 +305,7 @@ func newStalledWave(t *testing.T) (w *waveCluster, moved []int) {
 	if len(moved) < 2 {
 		t.Fatal("fewer than two partitions move between the new holders")
 	}
-	y.pacers.normal.left, y.Pace = -1<<30, 1
+	y.pacers.normal.left, y.MoveRate = -1<<30, 1
 	return w, moved
 }
 
@@ -342,7 +342,7 @@ func TestChangeExpeditesReplicaAfterFailover(t *testing.T) {
 		w.settle()
 		w.exit("y2")
 		x, p := w.cores["x"], moved[0]
-		x.pacers.normal.left, x.Pace = -1<<30, 1
+		x.pacers.normal.left, x.MoveRate = -1<<30, 1
 		w.settle()
 		if q := &x.parts[p]; q.state != holding || q.replication.get().hasFullReplica() {
 			t.Fatalf("partition %d has not failed over to x, or is replicated already", p)

@@ -93,14 +93,14 @@ func (n *Core) onMerge(now bucket.Instant, from *member, msg *Message, r *Reply)
 		q := &n.parts[p]
 		switch {
 		case q.state != holding || !n.IsDeciding(now):
-			at := Place{Partition: pl.Partition, Term: q.term}
+			at := PartitionInfo{Partition: pl.Partition, Term: q.term}
 			if q.state == absent && q.term > 0 {
 				at.Holder = q.holder.name()
 			}
 			r.redirects = append(r.redirects, at)
 			continue
 		case pl.Chunks > 0:
-			if a := n.assemblies.add(now, Run{ID: from.id, Boot: from.boot}, pl); a != nil {
+			if a := n.assemblies.add(now, Incarnation{ID: from.id, Boot: from.boot}, pl); a != nil {
 				n.mergeCopy(now, p, inStore, a.whole(Merge))
 			}
 		case !n.includes(now, p, new(pl.describedCopy(now, Merge))):
@@ -118,7 +118,7 @@ func (n *Core) onMergeReply(now bucket.Instant, m *member, msg *Message, r *Repl
 		r = &Reply{}
 		m.offerAt = now + bucket.Instant(20*n.Retry)
 	}
-	taken, wanted, redirects := setOf(r.Taken), setOf(r.wantedOffers), map[ring.Partition]Place{}
+	taken, wanted, redirects := setOf(r.Taken), setOf(r.wantedOffers), map[ring.Partition]PartitionInfo{}
 	for _, at := range r.redirects {
 		redirects[at.Partition] = at
 	}
@@ -144,7 +144,7 @@ func (n *Core) onMergeReply(now bucket.Instant, m *member, msg *Message, r *Repl
 			q.saved().edit().offerTo(nil)
 			m.offerAt = max(m.offerAt, now+bucket.Instant(offerRetries*n.Retry))
 			if at := redirects[pl.Partition]; at.Holder != "" {
-				n.Learn(pl.Partition, at.Holder, at.Term)
+				n.RecordRedirect(pl.Partition, at.Holder, at.Term)
 			}
 		}
 	}

@@ -63,8 +63,8 @@ func TestLeaseEndsAtDeadlineOfLastRenewal(t *testing.T) {
 	const sent = bucket.Instant(LeaseFor / 4)
 	for _, d := range []time.Duration{LeaseFor / 4, LeaseFor} {
 		var l Lease
-		l.Answered(0, 0, 10, LeaseFor)
-		l.Answered(sent, l.Report(sent), 10, d)
+		l.OnResponse(0, 0, 10, LeaseFor)
+		l.OnResponse(sent, l.Report(sent), 10, d)
 		_, _, before := l.Spend(sent+bucket.Instant(d)-1, 1)
 		_, _, after := l.Spend(sent+bucket.Instant(d), 1)
 		if !before || after {

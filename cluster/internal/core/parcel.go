@@ -119,7 +119,7 @@ func reservedSize(r *store.Reserved) int {
 
 func capturedSize(c *store.Captured) int { return entryBytes + c.StringBytes() }
 
-func idSize(r *store.Remembered) int {
+func idSize(r *store.ChargedID) int {
 	return entryBytes + len(r.Key) + len(r.ID) + len(r.Decision.Node)
 }
 
@@ -172,12 +172,12 @@ func (a *pacer) refill(now bucket.Instant, rate int, tick time.Duration) {
 const maxLeavingRate = 16384
 
 type pacers struct {
-	normal  pacer // see Config.Pace
+	normal  pacer // see Config.MoveRate
 	leaving pacer // see maxLeavingRate
 }
 
 func (a *pacers) refill(now bucket.Instant, config *Config) {
-	a.normal.refill(now, config.Pace, config.Tick)
+	a.normal.refill(now, config.MoveRate, config.Tick)
 	a.leaving.refill(now, maxLeavingRate*parcelCost, config.Tick)
 }
 

@@ -102,14 +102,14 @@ func (n *Core) Kept() (count int) {
 	return count
 }
 
-// Keeps reports whether a leaving holder should stay: Kept or Unsaved is positive, or views have
+// MustStay reports whether a leaving holder should stay: Kept or Unmerged is positive, or views have
 // not converged. It resumes its last scan, so polling is cheap.
-func (n *Core) Keeps() bool {
+func (n *Core) MustStay() bool {
 	others := n.rings.countStaying()
 	if others == 0 || n.Gateway {
 		return false
 	}
-	if n.Unsaved() > 0 || others > 1 && slices.ContainsFunc(n.order, func(m *member) bool { return m.epoch != n.epoch }) {
+	if n.Unmerged() > 0 || others > 1 && slices.ContainsFunc(n.order, func(m *member) bool { return m.epoch != n.epoch }) {
 		return true
 	}
 	for range n.parts {
@@ -134,8 +134,8 @@ func (n *Core) isReplicaNeeded(p int) bool {
 	return q.holder != nil && !q.holder.gone && (q.holder.draining || n.rings.countStaying() >= 2)
 }
 
-// Lacks reports whether Wants is positive, and is cheap to poll.
-func (n *Core) Lacks() bool {
+// LacksPartitions reports whether Wants is positive, and is cheap to poll.
+func (n *Core) LacksPartitions() bool {
 	return n.rings.table != nil && n.rings.self != noIndex && n.held < n.rings.table.Count(n.rings.self) || n.Wants() > 0
 }
 

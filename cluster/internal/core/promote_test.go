@@ -303,7 +303,7 @@ func TestGatewayRoutesExpire(t *testing.T) {
 	held := tc.cores["c"].Held()
 	redirectAll := func() {
 		for p := range ring.Partition(simPartitions) {
-			gateway.Learn(p, "a", maxTerm)
+			gateway.RecordRedirect(p, "a", maxTerm)
 		}
 	}
 	redirectAll()

@@ -86,13 +86,13 @@ func TestExitedNodeLeavesQuorum(t *testing.T) {
 	if got := tc.cores["a"].Held(); got != 0 {
 		t.Errorf("one of three holds %d partitions, want 0", got)
 	}
-	tc.cores["a"].Gone(tc.now, Run{ID: "b", Boot: 1})
+	tc.cores["a"].MarkExited(tc.now, Incarnation{ID: "b", Boot: 1})
 	tc.settle()
 	if got := tc.countHeld(); got != "a:0" {
 		t.Errorf("one of two holds %s, want a:0", got)
 	}
-	tc.cores["a"].Gone(tc.now, Run{ID: "a", Boot: 1}) // a node ignores its own exit
-	tc.cores["a"].Gone(tc.now, Run{ID: "c", Boot: 1})
+	tc.cores["a"].MarkExited(tc.now, Incarnation{ID: "a", Boot: 1}) // a node ignores its own exit
+	tc.cores["a"].MarkExited(tc.now, Incarnation{ID: "c", Boot: 1})
 	tc.settle()
 	if got := tc.countHeld(); got != "a:16" {
 		t.Errorf("the only node left holds %s, want a:16", got)
@@ -105,7 +105,7 @@ func TestExitOfDuplicateNameKeepsVoter(t *testing.T) {
 		if !seen {
 			tc.setMembers("a", "c")
 		}
-		tc.cores["a"].Gone(tc.now, Run{ID: "b", Boot: 2})
+		tc.cores["a"].MarkExited(tc.now, Incarnation{ID: "b", Boot: 2})
 		tc.setMembers("a", "b", "c")
 		tc.settle()
 		if got := tc.cores["a"].Size(); got != 3 {
@@ -134,13 +134,13 @@ func TestAbsentMembersPropagate(t *testing.T) {
 	if got := tc.cores["f"].Size(); got != 5 {
 		t.Errorf("the new node counts %d members, want 5, with three that are missing", got)
 	}
-	tc.cores["b"].Gone(tc.now, Run{ID: "c", Boot: 1})
-	tc.cores["a"].Gone(tc.now, Run{ID: "d", Boot: 1})
+	tc.cores["b"].MarkExited(tc.now, Incarnation{ID: "c", Boot: 1})
+	tc.cores["a"].MarkExited(tc.now, Incarnation{ID: "d", Boot: 1})
 	tc.settle()
 	if got := tc.cores["f"].Size(); got != 3 || tc.servingNodes() != "" { // e may have a later set: see exit-behind-partition.txt
 		t.Errorf("once c and d are gone, %d count and %q decide, want 3 and none", got, tc.servingNodes())
 	}
-	tc.cores["a"].Gone(tc.now, Run{ID: "e", Boot: 1})
+	tc.cores["a"].MarkExited(tc.now, Incarnation{ID: "e", Boot: 1})
 	tc.settle()
 	if got := tc.cores["f"].Size(); got != 3 {
 		t.Errorf("once e is gone too and f is admitted, %d count, want 3", got)
@@ -209,14 +209,14 @@ func TestFailoverWaitsForFencing(t *testing.T) {
 	}
 }
 
-// Halved is true only after an even split, once nobody can serve.
+// IsEvenSplit is true only after an even split, once nobody can serve.
 func TestHalved(t *testing.T) {
 	tc := newTestCluster(t, "a", "b", "c", "d")
 	tc.takeTokens(0, "k", 10)
 	tc.settle()
 	tc.split([]ring.Member{"a", "b"}, []ring.Member{"c", "d"})
 	for _, c := range tc.cores {
-		if c.Halved(tc.now) {
+		if c.IsEvenSplit(tc.now) {
 			t.Errorf("%s is halved while the others may decide", c.Self)
 		}
 	}
@@ -226,7 +226,7 @@ func TestHalved(t *testing.T) {
 		tc.advance(20 * time.Millisecond)
 		for _, c := range tc.cores {
 			for _, o := range tc.cores {
-				if c.Halved(tc.now) && o.Decides(tc.now) {
+				if c.IsEvenSplit(tc.now) && o.Decides(tc.now) {
 					t.Fatalf("%s is halved while %s decides", c.Self, o.Self)
 				}
 			}
@@ -235,7 +235,7 @@ func TestHalved(t *testing.T) {
 	for p := range ring.Partition(simPartitions) {
 		copies := 0
 		for _, c := range tc.cores {
-			if !c.Halved(tc.now) {
+			if !c.IsEvenSplit(tc.now) {
 				t.Fatalf("%s is not halved 5 s after the network partition", c.Self)
 			}
 			store := c.LastCopy(p)
@@ -257,7 +257,7 @@ func TestHalved(t *testing.T) {
 	tc.setMembers("a", "b")
 	tc.setMembers("c")
 	tc.settle()
-	if tc.cores["c"].Halved(tc.now) || tc.cores["a"].Halved(tc.now) {
+	if tc.cores["c"].IsEvenSplit(tc.now) || tc.cores["a"].IsEvenSplit(tc.now) {
 		t.Error("three nodes are halved by a network partition")
 	}
 }

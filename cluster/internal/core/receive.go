@@ -20,12 +20,12 @@ func (n *Core) onHandoff(now bucket.Instant, from *member, msg *Message, r *Repl
 			r.Taken = append(r.Taken, pl.Partition)
 			q := &n.parts[pl.Partition]
 			if q.state == holding && q.term > pl.Term && q.replication.get().formerHeir == from && q.replication.get().heirSeq == copies.First {
-				r.raisedTerms = append(r.raisedTerms, Place{Partition: pl.Partition, Term: q.term})
+				r.raisedTerms = append(r.raisedTerms, PartitionInfo{Partition: pl.Partition, Term: q.term})
 			}
 		case accepted:
-			r.Partly = append(r.Partly, pl.Partition)
+			r.Partial = append(r.Partial, pl.Partition)
 		case n.parts[pl.Partition].ownTerm < pl.Term: // sent for an older claim
-			r.Never = append(r.Never, pl.Partition)
+			r.Rejected = append(r.Rejected, pl.Partition)
 		}
 	}
 	r.awaited = n.backlog.listAwaited(from)

@@ -10,7 +10,7 @@ import (
 )
 
 // delayHandoff intercepts the next handoff between two nodes.
-func (tc *testCluster) delayHandoff(from, to ring.Member) (delayed Out) {
+func (tc *testCluster) delayHandoff(from, to ring.Member) (delayed Envelope) {
 	tc.t.Helper()
 	for end := tc.now + bucket.Instant(time.Second); delayed.Msg == nil; tc.now += bucket.Instant(time.Millisecond) {
 		if tc.now > end {
@@ -99,7 +99,7 @@ func TestLateRedirectKeepsRouteToResumedHolder(t *testing.T) {
 		t.Fatalf("b routes to %q and the holders are %q, want a for partition %d", holder, tc.holders(), p)
 	}
 
-	b.Learn(p, receiver, term)
+	b.RecordRedirect(p, receiver, term)
 	if holder, _ := b.Route(p); holder != "a" {
 		t.Errorf("after the late redirect, b routes to %q, want a", holder)
 	}
@@ -163,7 +163,7 @@ func TestRepeatedHandoffUndoesNoReset(t *testing.T) {
 		c := tc.start("c", false)
 		tc.setMembers("a", "b", "c", "d")
 		msg := tc.delayHandoff("a", "c").Msg
-		c.Tell(tc.now, "a", msg)
+		c.Receive(tc.now, "a", msg)
 		p := int(msg.Parts[0].Partition)
 		if err := c.Store.Reset(p, "k"); err != nil {
 			t.Fatal(err)
@@ -178,7 +178,7 @@ func TestRepeatedHandoffUndoesNoReset(t *testing.T) {
 			c.members["a"].boot++
 			msg.Boot++
 		}
-		r := c.Tell(tc.now, "a", msg)
+		r := c.Receive(tc.now, "a", msg)
 		d := tc.takeAt(c, p, bucket.Request{Key: "k", Limit: bucket.Limit{Burst: 10}, Cost: 1})
 		if isBack := !d.Allowed; isBack != hasRestarted || !slices.Contains(r.Taken, ring.Partition(p)) {
 			t.Errorf("with a restart %t: the spend is back: %t, and the reply lists %v", hasRestarted, isBack, r.Taken)

@@ -15,7 +15,7 @@ import (
 func (n *Core) setHeir(m *member, p int) {
 	q := &n.parts[p]
 	if q.replication.get().heirMissedSome {
-		n.Store.RetellHolds(p) // resends unacknowledged changes to refundable charges
+		n.Store.RequeueHolds(p) // resends unacknowledged changes to refundable charges
 	}
 	q.replication.edit().setHeir(m)
 	q.announcement.edit().onFullReplica(m, q.replication.get().heirSeq)
@@ -32,7 +32,7 @@ func (n *Core) queueReleases(p int) {
 	}
 }
 
-// queueRelease covers a release that m may have missed.
+// queueRelease resends p's release to m, which may have missed it.
 func (n *Core) queueRelease(m *member, p int) {
 	if n.canRelease(m, p) {
 		m.releases = append(m.releases, ring.Partition(p))
@@ -90,8 +90,7 @@ func (n *Core) sendReleases(now bucket.Instant, m *member) {
 func (n *Core) onReleaseReply(now bucket.Instant, m *member, msg *Message, hasArrived bool) {
 	for i := range msg.Parts {
 		pl := &msg.Parts[i]
-		// Count m as informed, either of this node's handoff (notice) or of its keeper
-		// (announcement).
+		// Record that m knows the partition's new holder, or which member has its replica.
 		switch q := &n.parts[pl.Partition]; {
 		case hasArrived && q.receipt.get().receiver != nil && pl.Term == q.receipt.get().term:
 			q.receipt.edit().needNotice().onReleased(m, pl)

@@ -68,7 +68,7 @@ func TestReplicasOfLostHolder(t *testing.T) {
 		tc.drop = func(_, _ ring.Member, m *Message) bool { return m.Kind == Fetch }
 		tc.setMembers(ids(true)...)
 		tc.advance(100 * time.Millisecond)
-		if stays && !tc.cores[leaver].Keeps() {
+		if stays && !tc.cores[leaver].MustStay() {
 			t.Errorf("partition %d: %s may go with the only full replica", p, leaver)
 		}
 		tc.drop = nil
@@ -94,7 +94,7 @@ func TestRefundReachesNextHeir(t *testing.T) {
 
 func testRefundReachesNextHeir(t *testing.T, busy bool) {
 	t.Helper()
-	attempt := store.Attempt{Asker: 1, Number: 1}
+	attempt := store.Attempt{Coordinator: 1, Number: 1}
 	tc := newTestCluster(t, "a", "b")
 	tc.start("c", false)
 	chunked := func(_, to ring.Member, m *Message) bool {
@@ -163,7 +163,7 @@ func TestFullReplicaIsAppliedAtomically(t *testing.T) {
 		tc := newTestCluster(t, "a", "b")
 		a, b, p := tc.cores["a"], tc.cores["b"], strings.Index(tc.holders(), "a")
 		seq, spent := a.seq+100, []store.State{{Key: "k", Limit: bucket.Limit{Burst: 10}, Debt: 1}}
-		id := []store.Remembered{{Key: "k", ID: "id", Decision: bucket.Decision{Allowed: true}}}
+		id := []store.ChargedID{{Key: "k", ID: "id", Decision: bucket.Decision{Allowed: true}}}
 		for i, pl := range []Parcel{
 			{Round: seq, Chunk: 2, Chunks: 3},
 			{Round: seq, Chunk: 0, Chunks: 3, States: spent},
@@ -171,7 +171,7 @@ func TestFullReplicaIsAppliedAtomically(t *testing.T) {
 			{Round: seq, Chunk: 1, Chunks: 3, IDs: id},
 		} {
 			pl.Partition, pl.Term = ring.Partition(p), a.parts[p].term
-			b.Tell(tc.now, "a", &Message{Kind: Replicate, Boot: a.Boot, Epoch: a.epoch, Round: pl.Round + uint64(pl.Chunk) + 1, Parts: []Parcel{pl}})
+			b.Receive(tc.now, "a", &Message{Kind: Replicate, Boot: a.Boot, Epoch: a.epoch, Round: pl.Round + uint64(pl.Chunk) + 1, Parts: []Parcel{pl}})
 			state, _ := b.Replicas.State(tc.now, p, "k")
 			got := [3]bool{state.Debt == 1, len(b.Replicas.ExportIDs(tc.now, p)) == 1, b.parts[p].replica.get().FullSeq() == seq}
 			if isLast := i == 3; got != [3]bool{isLast, isLast, isLast} {
@@ -261,12 +261,12 @@ func TestSavedCopyStaysUntilFullReplica(t *testing.T) {
 	s := startFive(t, true)
 	drop := s.drop
 	heir := s.restartUnfilledHeir()
-	if !s.cores[heir].IsUnsaved(0) {
+	if !s.cores[heir].IsUnmerged(0) {
 		t.Error("the heir has dropped its saved copy before a full replica arrived")
 	}
 	s.drop = drop
 	s.wait("5s")
-	if s.cores[heir].IsUnsaved(0) {
+	if s.cores[heir].IsUnmerged(0) {
 		t.Error("the heir keeps its saved copy after a full replica has arrived")
 	}
 }
@@ -297,7 +297,7 @@ func TestLeaverDropsSavedCopyWithoutFullReplica(t *testing.T) {
 	heir := s.restartUnfilledHeir()
 	s.do("drain", []string{string(heir)})
 	s.wait("1s")
-	if s.cores[heir].IsUnsaved(0) {
+	if s.cores[heir].IsUnmerged(0) {
 		t.Error("the leaver keeps a saved copy that the holder includes")
 	}
 }
@@ -331,7 +331,7 @@ func TestRestartedHeirReportsAndSendsFullCopy(t *testing.T) {
 		holder, q := s.holderOf(0), &heir.parts[0]
 		s.takeTokens(0, "later", 1)
 		out, _ := holder.Copy(s.now, 0, "later", "", false)
-		heir.Tell(s.now, holder.Self, out.Msg)
+		heir.Receive(s.now, holder.Self, out.Msg)
 		q.replica.edit().onHolderLost()
 		if isOutdated {
 			q.floor.edit().announce(q.replica.get().Last, nil)
@@ -370,7 +370,7 @@ func TestReportNamesNewestFullReplicaOfItsTerm(t *testing.T) {
 // arrives before the holder crashes. Its debt lacks the charge, so the request ID must be gone too.
 func TestFullReplicaEndsRefundedCharge(t *testing.T) {
 	tc := newTestCluster(t, "a", "b")
-	p, attempt := strings.Index(tc.holders(), "b"), store.Attempt{Asker: 1, Number: 1}
+	p, attempt := strings.Index(tc.holders(), "b"), store.Attempt{Coordinator: 1, Number: 1}
 	r := &bucket.Request{Key: "k", Limit: bucket.Limit{Burst: 10}, Cost: 1, ID: "id", Durability: bucket.Sync}
 	b := tc.cores["b"]
 	if _, err := b.Store.TakeFor(tc.now, []store.Item{{Partition: p, Request: r}}, attempt); err != nil {

@@ -63,11 +63,11 @@ func (s *replicaStore) apply(now bucket.Instant, p int, pl *Parcel, seq uint64, 
 	return hadRoom
 }
 
-func (s *replicaStore) importIDs(now bucket.Instant, p int, from version, ids []store.Remembered) {
+func (s *replicaStore) importIDs(now bucket.Instant, p int, from version, ids []store.ChargedID) {
 	if len(ids) == 0 {
 		return
 	}
-	g, kept := &s.tombstones, make([]store.Remembered, 0, len(ids))
+	g, kept := &s.tombstones, make([]store.ChargedID, 0, len(ids))
 	for i := range ids {
 		r := &ids[i]
 		id := tombstoneKey{p, r.Key, r.ID}
@@ -75,7 +75,7 @@ func (s *replicaStore) importIDs(now bucket.Instant, p int, from version, ids []
 		switch {
 		case known && from.Compare(was.last) < 0:
 			continue // delayed message
-		case r.Gone:
+		case r.Refunded:
 			g.add(now, id, from)
 		case known:
 			delete(g.at, id)

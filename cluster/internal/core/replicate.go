@@ -261,7 +261,7 @@ func (n *Core) resendReplicas(msg *Message) {
 			n.queueReplica(p)
 		}
 		for i := range pl.Changes {
-			n.Store.Retell(&pl.Changes[i]) // requeues the change
+			n.Store.Requeue(&pl.Changes[i]) // requeues the change
 		}
 	}
 }
@@ -276,10 +276,10 @@ func (n *Core) resendReplicas(msg *Message) {
 //
 // Call Done before Reply.Confirms, because Done may revoke a confirmation. The message is exempt from
 // in-flight limits. The next Tick resends a plain charge only if the message is lost.
-func (n *Core) Copy(now bucket.Instant, p ring.Partition, key, id string, lowers bool) (o Out, ok bool) {
+func (n *Core) Copy(now bucket.Instant, p ring.Partition, key, id string, lowers bool) (o Envelope, ok bool) {
 	c := &SyncChange{Partition: p, Key: key, ID: id, Lowers: lowers}
 	if _, ok := c.Keeper(n); !ok {
-		return Out{}, true
+		return Envelope{}, true
 	}
 	o = NewBatch(n, now, []*SyncChange{c}).Out
 	deferChanges(n.Store, o.Msg, false) // no further batch may follow

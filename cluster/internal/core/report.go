@@ -20,7 +20,7 @@ type replicaReport struct {
 	announced version // zero while its holder is a member, and announces it itself
 	watermark version // zero unless it exceeds the announced version
 
-	// The sequence numbers of the member's own copy, if its holder is gone. Place.Copy has the term.
+	// The sequence numbers of the member's own copy, if its holder is gone. PartitionInfo.Copy has the term.
 	hasCopy      bool
 	seq, fullSeq uint64 // the newest, and that of its full replica
 	savedSeq     uint64 // of the last change in a holder's own buckets, or 0 if unknown
@@ -86,7 +86,7 @@ func (q *partition) report() (r replicaReport) {
 const maxClaimReplyBytes = 224 << 10
 
 // fitReports truncates a claim reply's reports to fit a message. Affected partitions get the status
-// Keeps, so the claimer retries instead of failing over.
+// WillKeep, so the claimer retries instead of failing over.
 func (r *Reply) fitReports() {
 	for len(r.reports) > 0 {
 		if len(r.Append(nil)) <= maxClaimReplyBytes {
@@ -94,9 +94,9 @@ func (r *Reply) fitReports() {
 		}
 		from := r.reports[len(r.reports)*3/4].partition
 		r.reports = slices.DeleteFunc(r.reports, func(o replicaReport) bool { return o.partition >= from })
-		for i := range r.Places {
-			if at := &r.Places[i]; at.Partition >= from && at.Status == Nothing {
-				at.Status = Keeps
+		for i := range r.Partitions {
+			if at := &r.Partitions[i]; at.Partition >= from && at.Status == NotHeld {
+				at.Status = WillKeep
 			}
 		}
 	}

@@ -172,7 +172,7 @@ func reproLateHandoff(t *testing.T, bug string) (shows bool) {
 	if err := b.Store.Reset(p, "k"); err != nil {
 		t.Fatal(err)
 	}
-	b.Tell(tc.now, "a", msg)
+	b.Receive(tc.now, "a", msg)
 	return !tc.takeTokens(p, "k", 1)
 }
 

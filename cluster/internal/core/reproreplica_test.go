@@ -34,7 +34,7 @@ func (tc *testCluster) kill(ids ...ring.Member) {
 	tc.setMembers(sortedKeys(tc.cores)...)
 	for _, c := range tc.cores {
 		for _, id := range ids {
-			c.Gone(tc.now, Run{ID: id, Boot: 1})
+			c.MarkExited(tc.now, Incarnation{ID: id, Boot: 1})
 		}
 	}
 }
@@ -81,7 +81,7 @@ func reproLastReplica(t *testing.T, bug string) (shows bool) {
 	tc.setMembers(append(staying, "-"+heir)...)
 	for range 500 {
 		tc.advance(20 * time.Millisecond)
-		if tc.cores[heir].Drained() && !tc.cores[heir].Keeps() {
+		if tc.cores[heir].Drained() && !tc.cores[heir].MustStay() {
 			break
 		}
 	}
@@ -192,7 +192,7 @@ func reproLease(t *testing.T, bug string) (shows bool) {
 	tc := newTestCluster(t, "a")
 	r := bucket.Request{Key: "k", Limit: bucket.Limit{Tokens: 1000, Per: time.Second, Burst: 1000}, Cost: 50}
 	for p := range simPartitions {
-		if _, err := tc.cores["a"].Store.Lend(tc.now, p, &r, &store.Lending{To: "z", Serial: 1, For: LeaseFor}); err != nil {
+		if _, err := tc.cores["a"].Store.Lend(tc.now, p, &r, &store.Lending{Borrower: "z", Serial: 1, For: LeaseFor}); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -172,7 +172,7 @@ func TestExportIsConsistentDuringChecks(t *testing.T) {
 		defer close(done)
 		for i := range uint64(500) {
 			r := &bucket.Request{Key: "k", Limit: bucket.Limit{Burst: 1e6}, Cost: 1, ID: strconv.FormatUint(i, 10)}
-			if _, err := a.Store.TakeFor(tc.now, []store.Item{{Request: r}}, store.Attempt{Asker: 1, Number: i + 1}); err != nil {
+			if _, err := a.Store.TakeFor(tc.now, []store.Item{{Request: r}}, store.Attempt{Coordinator: 1, Number: i + 1}); err != nil {
 				t.Error(err)
 			}
 			runtime.Gosched()

@@ -13,7 +13,7 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// A merge keeps the higher usage, so an old copy could undo a reset or a refund (Give).
+// A merge keeps the higher usage, so an old copy could undo a reset or a refund (Credit).
 
 // The holder is isolated before it replicates the reset or refund.
 func TestResetSurvivesNetworkPartitions(t *testing.T) {
@@ -32,7 +32,7 @@ func TestResetSurvivesNetworkPartitions(t *testing.T) {
 			if seed%2 == 0 {
 				return store.Reset(part, key(part))
 			}
-			_, _, err := store.Give(tc.now, part, &bucket.Request{Key: key(part), Limit: bucket.Limit{Burst: 10}, Cost: 10})
+			_, _, err := store.Credit(tc.now, part, &bucket.Request{Key: key(part), Limit: bucket.Limit{Burst: 10}, Cost: 10})
 			return err
 		}
 		var reset []int
@@ -206,7 +206,7 @@ func TestDuplicateReplicaKeepsLaterChanges(t *testing.T) {
 	}
 	tc.settle()
 	for _, m := range wholes {
-		tc.cores["b"].Tell(tc.now, "a", m)
+		tc.cores["b"].Receive(tc.now, "a", m)
 	}
 	delete(tc.cores, "a")
 	tc.setMembers("b", "c")

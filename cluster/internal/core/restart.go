@@ -15,10 +15,10 @@ import (
 // identify outdated copies. Recovery then proceeds as after a network partition.
 
 type restart struct {
-	hasFiles  bool            // isActive was true
-	isActive  bool            // restarting the cluster, and holding nothing yet
-	announced map[int]version // by partition, until the first view
-	holders   []quorum.Run    // from the journal, unless a voter set was saved
+	hasFiles  bool                 // isActive was true
+	isActive  bool                 // restarting the cluster, and holding nothing yet
+	announced map[int]version      // by partition, until the first view
+	holders   []quorum.Incarnation // from the journal, unless a voter set was saved
 
 	hasOlderFiles bool // last written by a release without voter sets
 }
@@ -27,12 +27,12 @@ type restart struct {
 // messages in order, snapshot first, before the first View. An error wraps ErrMessage, and nothing
 // is loaded.
 func (n *Core) Load(now, then bucket.Instant, msg *Message) error {
-	if msg.Kind != Merge && msg.Kind != Release && msg.Kind != Beat || !n.isValid(msg) || n.Saved == nil {
+	if msg.Kind != Merge && msg.Kind != Release && msg.Kind != Heartbeat || !n.isValid(msg) || n.Saved == nil {
 		return fmt.Errorf("%w: it is not saved state of %d partitions", ErrMessage, len(n.parts))
 	}
-	// On disk, a Beat lists the holders, a Merge has buckets, and a Release has announced versions.
-	if msg.Kind == Beat {
-		n.recorder.holders, n.recorder.clusterID = slices.Clone(msg.Missed), msg.Fleet
+	// On disk, a Heartbeat lists the holders, a Merge has buckets, and a Release has announced versions.
+	if msg.Kind == Heartbeat {
+		n.recorder.holders, n.recorder.clusterID = slices.Clone(msg.MissingVoters), msg.Fleet
 		n.restart.hasOlderFiles = !msg.SavesVoters
 	} else if n.Voters == nil && n.recorder.clusterID == 0 && len(n.recorder.holders) == 0 {
 		n.restart.hasOlderFiles = true
@@ -86,7 +86,7 @@ func (n *Core) beginRestart(now bucket.Instant) {
 	if n.roster.Set().IsOpen() { // no agreed voter set was saved
 		for _, r := range n.recorder.holders {
 			// Gateways may report the saved incarnation's exit, so wait for the next one.
-			n.restart.holders = append(n.restart.holders, quorum.Run{ID: r.ID, Boot: r.Boot + 1})
+			n.restart.holders = append(n.restart.holders, quorum.Incarnation{ID: r.ID, Boot: r.Boot + 1})
 		}
 		n.roster.MarkMissing(now, n.restart.holders, true)
 	}
@@ -143,8 +143,8 @@ func (n *Core) lacksRestartQuorum() bool {
 
 // awaitsStragglers reports whether a restart should wait for missing holders, which may have the only copies.
 func (n *Core) awaitsStragglers(now bucket.Instant) bool {
-	// With a quorum, wait only until the view has been stable for Config.Found.
-	return n.lacksRestartQuorum() || n.Journal != nil && !n.allHeld && n.voters.Seen() < n.Size() && now.Sub(n.viewAt) < n.Found
+	// With a quorum, wait only until the view has been stable for Config.BootstrapWait.
+	return n.lacksRestartQuorum() || n.Journal != nil && !n.allHeld && n.voters.Seen() < n.Size() && now.Sub(n.viewAt) < n.BootstrapWait
 }
 
 // A cluster's ID is its first term, which encodes its bootstrap time. When clusters merge, the

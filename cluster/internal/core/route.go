@@ -152,8 +152,8 @@ func (n *Core) expireRoutes(now bucket.Instant) {
 	for p := range n.parts {
 		switch target := n.rings.targetOf(p); {
 		case target == nil, target == n.me, n.parts[p].replica.get().Exists():
-		case n.Hears(now, target.id):
-			n.Unlearn(ring.Partition(p))
+		case n.IsResponsive(now, target.id):
+			n.ClearRedirect(ring.Partition(p))
 		default: // a silent target may never have got the partition
 			t.isOutdated = true
 		}
@@ -170,7 +170,7 @@ func RouteAround(n *Core, now bucket.Instant, p ring.Partition, from ring.Member
 	}
 	at := slices.Index(n.order, n.members[from])
 	for i := 1; i < len(n.order); i++ {
-		if m := n.order[(at+i)%len(n.order)]; m.lastEpoch != n.epoch && n.Hears(now, m.id) {
+		if m := n.order[(at+i)%len(n.order)]; m.lastEpoch != n.epoch && n.IsResponsive(now, m.id) {
 			n.parts[p].holder, n.routes.isOutdated = m, true
 			n.routes.publish(int(p))
 			return

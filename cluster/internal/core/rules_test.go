@@ -157,12 +157,12 @@ func TestDrainWaitsForViewsToConverge(t *testing.T) {
 	tc.views["d"] = []Member{{ID: "a", Boot: 1}, {ID: "b", Boot: 1}, {ID: "c", Boot: 1}, {ID: "d", Boot: 1, Draining: true}}
 	tc.updateView("d")
 	tc.settle()
-	if kept := leaver.Kept(); kept != 0 || !leaver.Keeps() {
-		t.Errorf("d keeps %d replicas; it may leave before the others know it: %v", kept, !leaver.Keeps())
+	if kept := leaver.Kept(); kept != 0 || !leaver.MustStay() {
+		t.Errorf("d keeps %d replicas; it may leave before the others know it: %v", kept, !leaver.MustStay())
 	}
 	tc.setMembers("a", "b", "c", "-d")
 	tc.settle()
-	if !leaver.Drained() || leaver.Keeps() {
+	if !leaver.Drained() || leaver.MustStay() {
 		t.Errorf("d may not leave although the others know it, and keeps %d replicas", leaver.Kept())
 	}
 }

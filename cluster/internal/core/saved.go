@@ -10,8 +10,9 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// Saved buckets may be old, so they confer no ownership. Failover uses them if no replica is newer.
-// Otherwise they merge into the holder's buckets, unless those descend from them.
+// Saved buckets, those loaded from disk, may be old, so they do not make this node the holder. A
+// failover uses them if no replica is newer. Otherwise they merge into the holder's buckets, unless
+// those already include them.
 
 // eraZero is 2000-01-01 in Unix seconds.
 const eraZero = 946684800
@@ -31,7 +32,7 @@ func (n *Core) newEra(now bucket.Instant, term Term) Term {
 	return max(min(era<<copies.EraBits, maxTerm), term.next())
 }
 
-// Save exports p for the next run's Load, and reports whether this node has p. The caller owns the result.
+// Save exports p for Load after a restart, and reports whether this node has p. The caller owns the result.
 func (n *Core) Save(now bucket.Instant, p ring.Partition) (parcels []Parcel, has bool) {
 	q := &n.parts[p]
 	if q.state == absent {
@@ -56,8 +57,8 @@ func Messages(parcels []Parcel) []*Message {
 	return all
 }
 
-// AwaitOthers clears Config.Founder, for a node that had peers when it saved its state.
-func (n *Core) AwaitOthers() { n.Founder = false }
+// AwaitOthers clears Config.MayBootstrap, for a node that had peers when it saved its state.
+func (n *Core) AwaitOthers() { n.MayBootstrap = false }
 
 // Seal stops serving permanently, so that the final state can be saved.
 func (n *Core) Seal(now bucket.Instant) {
@@ -65,16 +66,16 @@ func (n *Core) Seal(now bucket.Instant) {
 	n.stopDeciding(now)
 }
 
-// Unsaved returns how many partitions have unmerged saved buckets.
-func (n *Core) Unsaved() int { return n.saved.unmerged }
+// Unmerged returns how many partitions have unmerged saved buckets.
+func (n *Core) Unmerged() int { return n.saved.unmerged }
 
-// IsUnsaved reports whether p has unmerged saved buckets.
-func (n *Core) IsUnsaved(p ring.Partition) bool { return n.parts[p].saved().get().Exists() }
+// IsUnmerged reports whether p has unmerged saved buckets.
+func (n *Core) IsUnmerged(p ring.Partition) bool { return n.parts[p].saved().get().Exists() }
 
-// An Upgrade reads stored data: pre-journal snapshots, which have a holder count but no names,
-// replicas or empty partitions. A missing holder could have newer spend for any partition, so all start as
-// unknown. No single copy ends that: the Loss has the highest term, and the holder count as its
-// round.
+// An Upgrade reads stored data: the snapshots of releases without a journal. These have a holder
+// count, but no holder names, replicas or empty partitions. While a holder is missing, it could have
+// newer spend for any partition, so all are marked as unknown. The mark, a bucket.Loss, has the
+// highest term, so that no single copy clears it. Its Round is the holder count.
 type Upgrade struct{ core *Core }
 
 // UpgradeOf returns n's Upgrade, which requires the same exclusive access as n.

@@ -10,16 +10,16 @@ type savedStore struct {
 	config *Config
 	parts  []partition
 
-	outlastsRuns bool // the node saves state
+	isPersistent bool // the node saves state
 
 	unmerged int            // partitions with saved buckets
 	isLost   bool           // the saved state was unreadable
 	isClosed bool           // the node is leaving, and rejects evacuations
 	oneState [1]store.State // buffer for importParcel
 
-	// Until the first view.
+	// The fields below are used only while loading, until the first view.
 	lastRecords []version      // by partition: the incarnation and number of its last record
-	arriving    *assembly      // a copy whose record has not ended yet
+	arriving    *assembly      // a full copy whose journal record is partly read
 	arrivingAt  bucket.Instant // when it was read
 }
 
@@ -45,7 +45,7 @@ func (s *savedStore) drop(p int) {
 }
 
 // loadParcel loads one parcel of a record that was written at then, unless the snapshot includes it.
-// A copy replaces all that was loaded before, so it is skipped if a crash has cut off its end.
+// A full copy replaces everything loaded before it, so it is skipped if a crash has truncated it.
 func (s *savedStore) loadParcel(now, then bucket.Instant, record version, pl *Parcel) {
 	if s.lastRecords == nil {
 		s.lastRecords = make([]version, len(s.parts))
@@ -87,7 +87,7 @@ func (s *savedStore) loadParcel(now, then bucket.Instant, record version, pl *Pa
 	}
 }
 
-// loadArriving replaces a partition's saved buckets with what has arrived of a copy.
+// loadArriving replaces a partition's saved buckets with the part of a full copy that has been read.
 func (s *savedStore) loadArriving() {
 	pl := s.arriving.parcel()
 	p, full := int(pl.Partition), pl.version()
@@ -101,7 +101,8 @@ func (s *savedStore) loadArriving() {
 	s.arriving = nil
 }
 
-// markDamaged records a gap in the journal. A copy before it may have been whole and acknowledged.
+// markDamaged records a gap in the journal. It keeps a partly read copy, which may have been
+// written in full and acknowledged.
 func (s *savedStore) markDamaged() {
 	if s.arriving != nil {
 		s.loadArriving()

@@ -134,7 +134,7 @@ func (s *scenarioCluster) refuseConnections(names []string) {
 	for _, at := range sortedKeys(s.cores) {
 		for _, id := range sortedKeys(s.hosts) {
 			if slices.Contains(names, string(at)) != slices.Contains(names, string(id)) {
-				s.cores[at].Gone(s.now, Run{ID: id, Boot: s.hosts[id].Boot})
+				s.cores[at].MarkExited(s.now, Incarnation{ID: id, Boot: s.hosts[id].Boot})
 			}
 		}
 	}
@@ -170,7 +170,7 @@ func (s *scenarioCluster) gossip() {
 			if s.hosts[id].side == h.side {
 				s.views[at] = append(s.views[at], m)
 				if id != at && s.cores[id].AllHeld() {
-					c.HearAllHeld()
+					c.ObserveAllHeld()
 				}
 			}
 		}
@@ -211,7 +211,7 @@ func (s *scenarioCluster) serveHost(h *scenarioHost, c *Core) {
 		h.voters, h.unsaved = h.unsaved, nil
 		c.VotersSaved(s.now, h.unsavedVotersSeq)
 	}
-	if h.Draining && (c.rings.countStaying() == 0 || c.Drained() && !c.Keeps()) && c.Resign(s.now) {
+	if h.Draining && (c.rings.countStaying() == 0 || c.Drained() && !c.MustStay()) && c.Resign(s.now) {
 		s.advance(simTick) // gossip delay
 		delete(s.cores, h.ID)
 		s.gossip()
@@ -222,9 +222,9 @@ func (s *scenarioCluster) serveHost(h *scenarioHost, c *Core) {
 
 func (s *scenarioCluster) describe(c *Core) string {
 	set := c.roster.Set()
-	text := fmt.Sprintf("set %d %v", set.Number, idsOf(c.voters.Runs()))
+	text := fmt.Sprintf("set %d %v", set.Number, idsOf(c.voters.Incarnations()))
 	if set.IsOpen() {
-		text = fmt.Sprintf("open set %v", idsOf(c.voters.Runs()))
+		text = fmt.Sprintf("open set %v", idsOf(c.voters.Incarnations()))
 	}
 	if set.Forced > 0 {
 		text += ", forced"

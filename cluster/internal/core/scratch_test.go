@@ -31,7 +31,7 @@ func TestScratchKeepsMessages(t *testing.T) {
 			p++
 		}
 		keys := 0
-		change := func() Out {
+		change := func() Envelope {
 			t.Helper()
 			keys++
 			r := bucket.Request{Key: fmt.Sprint("key", keys), Limit: bucket.Limit{Burst: 5}, Cost: 1}

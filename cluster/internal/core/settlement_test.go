@@ -108,7 +108,7 @@ func TestLostSettlementAtNextHeir(t *testing.T) {
 			if o.To == former {
 				tc.deliver("a", o)
 			} else if reachesNext {
-				tc.cores[next].Tell(tc.now, "a", o.Msg)
+				tc.cores[next].Receive(tc.now, "a", o.Msg)
 			}
 		}
 	}
@@ -136,7 +136,7 @@ func TestFullHeirDoesNotConfirm(t *testing.T) {
 	k := quotaKey{tc, a.Store, heldBy(a)}
 	isConfirmed := func(id string) bool {
 		o, _ := a.Copy(tc.now, ring.Partition(k.part), "k", id, false)
-		r := tc.cores["b"].Tell(tc.now, "a", o.Msg)
+		r := tc.cores["b"].Receive(tc.now, "a", o.Msg)
 		a.Done(tc.now, o, r)
 		return r.Known && len(r.unconfirmed)+len(r.DeposedBy) == 0
 	}

@@ -26,7 +26,7 @@ func TestStrictRequestsWaitForSlowReturn(t *testing.T) {
 			s.do("isolate", names)
 			s.wait("5s")
 			s.drop = func(from, to ring.Member, m *Message) bool {
-				return slices.Contains(pair, from) && m.Kind != Beat || slices.Contains(pair, to) && !tt.hearsOthers
+				return slices.Contains(pair, from) && m.Kind != Heartbeat || slices.Contains(pair, to) && !tt.hearsOthers
 			}
 			s.do("repair", names)
 			s.wait("100ms")
@@ -76,7 +76,7 @@ func TestStrictRequestsWaitForInterruptedReturn(t *testing.T) {
 	s.wait("5s")
 	isAcross := s.drop
 	s.drop = func(from, to ring.Member, m *Message) bool {
-		return m.Kind != Beat && (slices.Contains(pair, string(from)) || slices.Contains(pair, string(to)))
+		return m.Kind != Heartbeat && (slices.Contains(pair, string(from)) || slices.Contains(pair, string(to)))
 	}
 	s.do("repair", pair)
 	s.wait("500ms")

@@ -15,7 +15,7 @@ type sim struct {
 	rng         *rand.Rand
 	kind        scenario
 	bug         string // see package planted
-	pace        int    // Config.Pace
+	pace        int    // Config.MoveRate
 	sizes       transferSizes
 	hasGateways bool
 	now         time.Duration // the true time

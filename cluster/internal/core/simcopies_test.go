@@ -177,7 +177,7 @@ func (s *sim) tell(from, to *simNode, msg *Message, contents [][]receipt) *Reply
 	for i := range msg.Parts {
 		wasFull[msg.Parts[i].Partition] = to.core.parts[msg.Parts[i].Partition].replica.get().FullSeq() > 0
 	}
-	r := to.core.Tell(s.clock(to), from.id, msg)
+	r := to.core.Receive(s.clock(to), from.id, msg)
 	s.traceParcels(from, to, msg)
 	for i := range msg.Parts {
 		pl := &msg.Parts[i]
@@ -189,7 +189,7 @@ func (s *sim) tell(from, to *simNode, msg *Message, contents [][]receipt) *Reply
 		if isTaken && msg.Kind == Replicate && wasFull[p] && c.newestFull > 0 && hasDroppedReplica(from, to, pl) {
 			c.receipts, c.newestFull = nil, 0
 		}
-		isRefused := !isTaken && !slices.Contains(r.Partly, p) && !(msg.isEvacuation && r.Known)
+		isRefused := !isTaken && !slices.Contains(r.Partial, p) && !(msg.isEvacuation && r.Known)
 		if isRefused || pl.Chunks > 0 && !to.addChunk(transfer{from, msg.Kind, p, pl.Round}, pl) || !isTaken {
 			continue
 		}
@@ -312,7 +312,7 @@ func (s *sim) isOutlived(n *simNode) bool {
 // recordStall records the voters that n knows as it begins to stall.
 func (s *sim) recordStall(n *simNode) {
 	n.votersAtStall = n.core.Size()
-	for _, r := range n.core.voters.Runs() {
+	for _, r := range n.core.voters.Incarnations() {
 		if v := s.nodes[r.ID]; v != n && !slices.Contains(n.unheard, v) {
 			n.unheard = append(n.unheard, v)
 		}

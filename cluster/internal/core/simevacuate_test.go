@@ -41,7 +41,7 @@ func (d *simDrain) poll(until time.Duration, isDone func() bool, then func()) {
 
 func (d *simDrain) isHandedOff() bool {
 	c := d.node.core
-	return c.Drained() && !c.Keeps() || len(d.receivers()) == 0 && !d.evacuation.HasSilentHolder(d.clock(d.node))
+	return c.Drained() && !c.MustStay() || len(d.receivers()) == 0 && !d.evacuation.HasSilentHolder(d.clock(d.node))
 }
 
 // receivers returns the staying members, with those in the view before the missing ones.
@@ -68,7 +68,7 @@ func (d *simDrain) deliver(pack func() (all []*Message, copies int), then func(i
 			messages, copies := pack()
 			pending := len(messages)
 			for _, msg := range messages {
-				d.ask(all[attempts%len(all)], msg, func(r *Reply) {
+				d.request(all[attempts%len(all)], msg, func(r *Reply) {
 					pending, copies = pending-1, copies-len(r.Taken)
 					isTaken = isTaken || pending == 0 && copies == 0
 				})
@@ -79,8 +79,8 @@ func (d *simDrain) deliver(pack func() (all []*Message, copies int), then func(i
 	}, func() { then(isTaken) })
 }
 
-// ask calls then if the receiver accepts msg.
-func (d *simDrain) ask(to *simNode, msg *Message, then func(*Reply)) {
+// request calls then if the receiver accepts msg.
+func (d *simDrain) request(to *simNode, msg *Message, then func(*Reply)) {
 	from, wire, contents := d.node, msg.Append(nil), d.contentsOf(d.node, msg)
 	if delay, ok := d.travel(from.id, to.id); ok {
 		d.after(delay, func() {
@@ -107,7 +107,7 @@ func (d *simDrain) onResignations(msg *Message, to *simNode) {
 	if msg.resigns {
 		d.node.resignedTo = to
 	}
-	for _, r := range msg.Gone {
+	for _, r := range msg.Exited {
 		d.nodes[r.ID].resignedTo = to
 	}
 }

@@ -182,7 +182,7 @@ func (s *sim) awaitDrained(n *simNode, then func()) {
 	case !n.alive:
 		then()
 		return
-	case !n.core.Drained() || !others || s.now < n.paused || n.core.Keeps() && s.now < n.drainingSince+10*time.Second:
+	case !n.core.Drained() || !others || s.now < n.paused || n.core.MustStay() && s.now < n.drainingSince+10*time.Second:
 		s.after(50*time.Millisecond, func() { s.awaitDrained(n, then) })
 		return
 	}

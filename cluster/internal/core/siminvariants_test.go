@@ -191,7 +191,7 @@ func (s *sim) findStuck() error {
 		if w := n.core.Wants(); w > 0 {
 			return fmt.Errorf("%s still wants %d partitions", n.id, w)
 		}
-		if left := n.core.Unsaved(); left > 0 && s.isLoadOver {
+		if left := n.core.Unmerged(); left > 0 && s.isLoadOver {
 			return fmt.Errorf("%s has not merged its saved state of %d partitions", n.id, left)
 		}
 	}

@@ -93,20 +93,20 @@ func (s *sim) borrow(n *simNode, k *simKey, l *simLease, want int64) {
 	l.busy = true
 	s.serial++
 	sent := s.clock(n)
-	ln := store.Lending{To: string(n.id), Serial: s.serial, For: LeaseFor}
+	ln := store.Lending{Borrower: string(n.id), Serial: s.serial, For: LeaseFor}
 	if want > 0 {
 		if sent >= l.Until() {
-			ln.Back = l.End(sent)
+			ln.Returned = l.End(sent)
 		}
-		ln.Rest = l.Report(sent)
+		ln.Kept = l.Report(sent)
 		if s.bug == "returned-after-report" { // the report leaves out the tokens on hold
-			ln.Rest -= l.onHold
+			ln.Kept -= l.onHold
 		}
 	} else {
 		if s.bug == "given-back-and-spent" {
-			ln.Back = l.Left()
+			ln.Returned = l.Left()
 		} else {
-			ln.Back = l.End(sent)
+			ln.Returned = l.End(sent)
 		}
 	}
 	done := false
@@ -117,7 +117,7 @@ func (s *sim) borrow(n *simNode, k *simKey, l *simLease, want int64) {
 		done, l.busy = true, false
 		if held >= 0 && want > 0 {
 			l.loan = loan
-			l.Answered(sent, ln.Rest, held, lasts)
+			l.OnResponse(sent, ln.Kept, held, lasts)
 		}
 	}
 	s.after(messageTimeout, func() { finish(nil, -1, 0) })
@@ -130,7 +130,7 @@ func (s *sim) borrow(n *simNode, k *simKey, l *simLease, want int64) {
 				if back, ok := s.travel(m.id, n.id); ok && err == nil {
 					loan := new(simLoan)
 					loan.simChange = s.recordChange(m, k, "", func() { k.checker.loseAdmission(s.now, loan.spent) })
-					s.after(back, func() { s.runAt(n, func() { finish(loan, ln.Held, ln.For) }) })
+					s.after(back, func() { s.runAt(n, func() { finish(loan, ln.Leased, ln.For) }) })
 				}
 			}
 		})

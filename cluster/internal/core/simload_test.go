@@ -125,7 +125,7 @@ func (s *sim) sendCheck(k *simKey, n *simNode) {
 // sendRequest skips nodes that are unready or draining.
 func (s *sim) sendRequest(r *request) {
 	n := r.at
-	n.ready = n.ready || n.core.rings.table != nil && n.core.Wants() == 0 && n.core.Unsaved() == 0 && (!n.gateway || s.isGatewayReady(n))
+	n.ready = n.ready || n.core.rings.table != nil && n.core.Wants() == 0 && n.core.Unmerged() == 0 && (!n.gateway || s.isGatewayReady(n))
 	if !n.ready || n.draining || s.now < n.paused || s.isLoadOver && !r.settles {
 		return
 	}

@@ -113,9 +113,9 @@ func (s *sim) sendAttempt(c *simMultiCheck, wait time.Duration) {
 		return
 	}
 	w.last++
-	t := &multiAttempt{check: c, at: n, by: store.Attempt{Asker: 1, Number: w.last}, left: len(c.keys)}
+	t := &multiAttempt{check: c, at: n, by: store.Attempt{Coordinator: 1, Number: w.last}, left: len(c.keys)}
 	if w.bug == sharedHold {
-		t.by = store.Attempt{Asker: 2, Number: ring.Hash(c.id)}
+		t.by = store.Attempt{Coordinator: 2, Number: ring.Hash(c.id)}
 	}
 	for _, k := range c.keys {
 		s.runAtHolder(n, k, func(m *simNode) { s.decideAttempt(t, m, k) })
@@ -145,7 +145,7 @@ func (s *sim) runAtHolder(n *simNode, k *simMultiKey, do func(m *simNode)) {
 func (s *sim) sendRedirect(n, m *simNode, k *simMultiKey) {
 	hint, term := m.core.Route(k.part)
 	if d, ok := s.travel(m.id, n.id); ok && n != m {
-		s.after(d, func() { s.runAt(n, func() { n.core.Learn(k.part, hint, term) }) })
+		s.after(d, func() { s.runAt(n, func() { n.core.RecordRedirect(k.part, hint, term) }) })
 	}
 }
 

@@ -45,10 +45,10 @@ func (s *sim) sendOutbox(n *simNode) {
 	}
 }
 
-func (s *sim) deliver(n *simNode, o Out) { s.deliverThen(n, o, func(*Reply) {}) }
+func (s *sim) deliver(n *simNode, o Envelope) { s.deliverThen(n, o, func(*Reply) {}) }
 
 // deliverThen passes the reply, or nil, to then.
-func (s *sim) deliverThen(n *simNode, o Out, then func(r *Reply)) {
+func (s *sim) deliverThen(n *simNode, o Envelope, then func(r *Reply)) {
 	s.hashIn(uint64(s.now), uint64(o.To[0]), uint64(o.Msg.Kind), uint64(len(o.Msg.Wanted)), uint64(len(o.Msg.Parts)))
 	to := s.nodes[o.To]
 	done, sentAt := false, s.now
@@ -148,11 +148,11 @@ func (s *sim) traceParcels(from, to *simNode, msg *Message) {
 }
 
 func (s *sim) countHandoff(msg *Message, r *Reply) {
-	if msg.Kind != Handoff || len(r.Taken)+len(r.Partly) == 0 {
+	if msg.Kind != Handoff || len(r.Taken)+len(r.Partial) == 0 {
 		return
 	}
 	s.handoffs++
-	if slices.ContainsFunc(r.Partly, func(p ring.Partition) bool { return !slices.Contains(r.Taken, p) }) {
+	if slices.ContainsFunc(r.Partial, func(p ring.Partition) bool { return !slices.Contains(r.Taken, p) }) {
 		s.splitHandoffs++
 	}
 }

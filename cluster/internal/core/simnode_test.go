@@ -89,8 +89,8 @@ func (s *sim) startAs(id ring.Member, gateway bool) *simNode {
 	}
 	n.store, n.replicas = simStore(), simStore()
 	config := Config{
-		Founder: first, Gateway: gateway, Self: id, Boot: n.boot, Store: n.store,
-		Replicas: n.replicas, Partitions: simPartitions, Pace: s.pace, DefersExport: true, Encodes: true,
+		MayBootstrap: first, Gateway: gateway, Self: id, Boot: n.boot, Store: n.store,
+		Replicas: n.replicas, Partitions: simPartitions, MoveRate: s.pace, DefersExport: true, Encodes: true,
 		NewSaved: simStore, Epoch: time.Unix(eraZero+1000, 0).Add(n.born - time.Second),
 		Wake: func() { s.tickWithin(n, simTick) },
 	}
@@ -129,7 +129,7 @@ func (s *sim) tick(n *simNode) {
 		if !n.core.suspension.isActive {
 			n.tickStamp = s.stamps
 		}
-		rest = n.core.Rest(s.clock(n))
+		rest = n.core.NextTick(s.clock(n))
 		s.sendOutbox(n)
 	}
 	n.tickAt = forever
@@ -211,7 +211,7 @@ func (s *sim) learnLater(o, n *simNode, d time.Duration) {
 		}
 		o.view[n.id] = n.member()
 		if !n.gateway && n.core.AllHeld() {
-			o.core.HearAllHeld()
+			o.core.ObserveAllHeld()
 		}
 		s.updateViewLater(o)
 	})
@@ -228,7 +228,7 @@ func (s *sim) forgetLater(o, n *simNode, d time.Duration, gone bool) {
 		s.runAt(o, func() {
 			s.updateView(o)
 			if gone {
-				o.core.Gone(s.clock(o), Run{ID: n.id, Boot: n.boot})
+				o.core.MarkExited(s.clock(o), Incarnation{ID: n.id, Boot: n.boot})
 			}
 			s.sendOutbox(o)
 		})

@@ -184,7 +184,7 @@ func (s *sim) stopGracefully(n *simNode, then func()) {
 		n.draining, n.drainingSince = true, s.now
 		n.view[n.id] = n.member()
 		s.announce(n)
-		s.await(func() bool { return n.core.leaving && (!hasSuccessor() || n.core.Drained() && !n.core.Keeps()) }, func() {
+		s.await(func() bool { return n.core.leaving && (!hasSuccessor() || n.core.Drained() && !n.core.MustStay()) }, func() {
 			s.openFaults++
 			s.resign(n, s.now+maxResignTime, func() {
 				s.openFaults--

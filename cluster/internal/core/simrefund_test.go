@@ -9,7 +9,7 @@ import (
 	"github.com/noriahq/noria/bucket/store"
 )
 
-// Store.Give refunds tokens, so IDs and bug names call a refund a gift.
+// Store.Credit refunds tokens, so IDs and bug names call a refund a gift.
 
 // simRefunds tracks refunds without a reservation.
 type simRefunds struct {
@@ -56,11 +56,11 @@ func (s *sim) decideRefund(n *simNode, r *request) (d bucket.Decision, ok bool) 
 	switch s.bug {
 	case "given-twice":
 		req.ID = ""
-		given, d, err = n.store.Give(now, int(k.part), &req)
+		given, d, err = n.store.Credit(now, int(k.part), &req)
 	case "gift-forgets-loans":
 		given, err = s.refundIgnoringLeases(n, &req, int(k.part))
 	default:
-		given, d, err = n.store.Give(now, int(k.part), &req)
+		given, d, err = n.store.Credit(now, int(k.part), &req)
 	}
 	if err != nil {
 		return d, false

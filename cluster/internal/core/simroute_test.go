@@ -89,9 +89,9 @@ func (s *sim) onForward(r *request, m *simNode) {
 				s.respond(r, dec)
 				return
 			}
-			r.at.core.Learn(r.key.part, hint, term)
+			r.at.core.RecordRedirect(r.key.part, hint, term)
 			if hint != m.id && slices.Contains(r.through, hint) {
-				r.at.core.Unlearn(r.key.part)
+				r.at.core.ClearRedirect(r.key.part)
 				hint, _ = r.at.core.Holder(r.key.part)
 			}
 			r.through = append(r.through, m.id)

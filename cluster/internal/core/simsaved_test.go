@@ -71,11 +71,11 @@ func (s *sim) saveState(n *simNode, ends bool) {
 	disk := map[ring.Partition]simSaved{}
 	for p := range ring.Partition(simPartitions) {
 		parcels, has := n.core.Save(s.clock(n), p)
-		if has || n.core.IsUnsaved(p) {
+		if has || n.core.IsUnmerged(p) {
 			n.hadAt[p] = s.now
 		}
 		switch old, ok := was[p]; {
-		case ok && n.core.IsUnsaved(p): // a fetched copy must not replace buckets that it does not include yet
+		case ok && n.core.IsUnmerged(p): // a fetched copy must not replace buckets that it does not include yet
 			disk[p] = old
 		case len(parcels) > 0:
 			rec := simSaved{at: s.now, upTo: n.copies[p].heldUntil}

@@ -41,7 +41,7 @@ func (s *sim) probeLoop() {
 		}
 		for _, r := range o.core.Absent(s.clock(o)) {
 			if n := s.nodes[r.ID]; n.hasExited && n.boot == r.Boot && s.isLinked(o.id, n.id) {
-				o.core.Gone(s.clock(o), Run{ID: n.id, Boot: n.boot})
+				o.core.MarkExited(s.clock(o), Incarnation{ID: n.id, Boot: n.boot})
 				s.sendOutbox(o)
 			}
 		}

@@ -16,8 +16,8 @@ import (
 // refill too slowly for a share to gain a token during a stall. So the caller collects charges only
 // when a request needs them.
 
-// DoubtFor is how long partitions stay unreconciled. Responsive members deliver their charges within it.
-const DoubtFor = timing.DoubtFor
+// UnreconciledFor is how long partitions stay unreconciled. Responsive members deliver their charges within it.
+const UnreconciledFor = timing.UnreconciledFor
 
 type stallTracker struct {
 	parts  []partition
@@ -27,14 +27,14 @@ type stallTracker struct {
 	until      bucket.Instant // 0 if reconciled
 	hasParts   bool           // some partition was marked
 	since      atomic.Int64   // earliest possible start of the first stall
-	isReported atomic.Bool    // see ReportDoubt
+	isReported atomic.Bool    // see ReportStall
 }
 
-// expectTick sets when the next Tick, due after rest, counts as a stall: Config.Pause later.
+// expectTick sets when the next Tick, due after rest, counts as a stall: Config.StallAfter later.
 func (n *Core) expectTick(now bucket.Instant, rest time.Duration) {
-	if n.Pause > 0 {
+	if n.StallAfter > 0 {
 		n.stall.tickedAt.Store(int64(now))
-		n.fence.tickBy.Store(int64(now) + int64(rest+n.Pause))
+		n.fence.tickBy.Store(int64(now) + int64(rest+n.StallAfter))
 		n.fence.set(n.fence.until.Load())
 	}
 }
@@ -53,7 +53,7 @@ func (d *stallTracker) begin(now, since bucket.Instant, held int) {
 	if d.until == 0 || int64(since) < d.since.Load() {
 		d.since.Store(int64(since))
 	}
-	d.until = now + bucket.Instant(DoubtFor)
+	d.until = now + bucket.Instant(UnreconciledFor)
 	if held == 0 {
 		return
 	}
@@ -82,20 +82,20 @@ func (d *stallTracker) end() {
 	}
 }
 
-// WasLate reports whether a Tick was late within DoubtFor, which suggests CPU starvation.
+// WasLate reports whether a Tick was late within UnreconciledFor, which suggests CPU starvation.
 func (n *Core) WasLate() bool { return n.stall.until != 0 }
 
-// DoubtsSince reports whether p is held but unreconciled, in which case Holds is false. The caller
+// UnreconciledSince reports whether p is held but unreconciled, in which case Holds is false. The caller
 // may still serve a request if no share of its limit can have gained a token since the returned
 // Instant. It is safe for concurrent use.
-func (n *Core) DoubtsSince(p ring.Partition) (bucket.Instant, bool) {
+func (n *Core) UnreconciledSince(p ring.Partition) (bucket.Instant, bool) {
 	if n.routes.words[p].Load()&(1<<routeBits-1) != routeUnreconciled {
 		return 0, false
 	}
 	return bucket.Instant(n.stall.since.Load()), true
 }
 
-// StalledSince is DoubtsSince, but also covers a stall that no Tick has recorded yet, during which
+// StalledSince is UnreconciledSince, but also covers a stall that no Tick has recorded yet, during which
 // Decides is false. A busy process runs requests while its Tick waits in the run queue. The caller
 // must check IsDeciding. It is safe for concurrent use.
 func StalledSince(n *Core, now bucket.Instant, p ring.Partition) (bucket.Instant, bool) {
@@ -103,15 +103,15 @@ func StalledSince(n *Core, now bucket.Instant, p ring.Partition) (bucket.Instant
 	if n.IsLate(now) && n.Holds(p) {
 		return tickedAt, true
 	}
-	return n.DoubtsSince(p)
+	return n.UnreconciledSince(p)
 }
 
-// IsDoubtReported reports whether ReportDoubt was called for this stall. It is safe for concurrent use.
-func (n *Core) IsDoubtReported() bool { return n.stall.isReported.Load() }
+// IsStallReported reports whether ReportStall was called for this stall. It is safe for concurrent use.
+func (n *Core) IsStallReported() bool { return n.stall.isReported.Load() }
 
-// ReportDoubt adds the unreconciled partitions to Takeovers, so that the caller collects their
-// charges and calls Open, which resumes serving before DoubtFor has passed.
-func (n *Core) ReportDoubt() {
+// ReportStall adds the unreconciled partitions to Takeovers, so that the caller collects their
+// charges and calls Open, which resumes serving before UnreconciledFor has passed.
+func (n *Core) ReportStall() {
 	if n.stall.until == 0 || n.stall.isReported.Swap(true) {
 		return
 	}

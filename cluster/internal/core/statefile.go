@@ -23,9 +23,9 @@ func (m *Message) AppendRecord(b []byte) []byte {
 	b = binary.AppendUvarint(b, epoch)
 	b = binary.AppendUvarint(b, round)
 	b = appendPartitions(b, m.Wanted)
-	b = appendRuns(b, m.Missed)
-	b = appendRuns(b, m.Gone)
-	b = appendRuns(b, m.Gates)
+	b = appendIncarnations(b, m.MissingVoters)
+	b = appendIncarnations(b, m.Exited)
+	b = appendIncarnations(b, m.MissingNonVoters)
 	b = binary.AppendUvarint(b, uint64(len(m.Parts)))
 	var limits limitTable
 	for i := range m.Parts {
@@ -42,7 +42,7 @@ func (d *Decoder) ReadRecord(b []byte) (*Message, error) {
 	r.parcels, r.changes = &d.scratch.parcels, &d.scratch.changes
 	m.Kind, m.Boot, m.Epoch, m.Round = Kind(r.byte()), r.uint(), r.uint(), r.uint()
 	m.Wanted = r.partitions()
-	m.Missed, m.Gone, m.Gates = r.runs(), r.runs(), r.runs()
+	m.MissingVoters, m.Exited, m.MissingNonVoters = r.runs(), r.runs(), r.runs()
 	m.Parts = r.parcels.take(r.count(8))
 	for i := range m.Parts {
 		r.parcel(&m.Parts[i])
@@ -74,7 +74,7 @@ func (p *Parcel) appendRecord(b []byte, limits *limitTable) []byte {
 		b = limits.appendState(b, &p.Changes[i].State)
 	}
 	b = binary.AppendUvarint(b, uint64(p.countIDs()))
-	p.eachID(func(r store.Remembered) { b = appendRequestID(b, &r) })
+	p.eachID(func(r store.ChargedID) { b = appendRequestID(b, &r) })
 	b = binary.AppendUvarint(b, uint64(p.countReserved()))
 	p.eachReserved(func(r store.Reserved) { b = limits.appendReservation(b, &r) })
 	return b
@@ -171,14 +171,14 @@ func (l *limitTable) appendReservation(b []byte, r *store.Reserved) []byte {
 	b = binary.AppendVarint(b, r.Cost)
 	b = binary.AppendUvarint(b, r.Round)
 	b = binary.AppendVarint(b, int64(r.Left))
-	b = binary.AppendVarint(b, r.Least)
+	b = binary.AppendVarint(b, r.MaxRefund)
 	b = binary.AppendVarint(b, r.Debt)
 	b = binary.AppendVarint(b, r.Charged)
 	ended := byte(0)
 	if r.Settled {
 		ended |= isSettled
 	}
-	if r.Undone {
+	if r.Canceled {
 		ended |= isUndone
 	}
 	return append(b, ended)
@@ -193,15 +193,15 @@ func (r *reader) reserved(b *store.Reserved) {
 	b.Key, b.ID = strings.Clone(key), strings.Clone(r.text(bucket.MaxID))
 	b.Limit = r.limit()
 	b.Cost, b.Round, b.Left = r.int(), r.uint(), time.Duration(r.int())
-	b.Least, b.Debt, b.Charged = r.int(), r.int(), r.int()
+	b.MaxRefund, b.Debt, b.Charged = r.int(), r.int(), r.int()
 	ended := r.byte()
 	if ended > isSettled|isUndone {
 		r.fail("a reservation has the unknown end %d", ended)
 	}
-	b.Settled, b.Undone = ended&isSettled != 0, ended&isUndone != 0
+	b.Settled, b.Canceled = ended&isSettled != 0, ended&isUndone != 0
 }
 
-func appendRequestID(b []byte, r *store.Remembered) []byte {
+func appendRequestID(b []byte, r *store.ChargedID) []byte {
 	b = appendText(b, r.Key)
 	b = appendText(b, r.ID)
 	b = binary.AppendVarint(b, int64(r.Age))
@@ -216,7 +216,7 @@ func appendRequestID(b []byte, r *store.Remembered) []byte {
 	return appendText(b, d.Node)
 }
 
-func (r *reader) requestID(m *store.Remembered) {
+func (r *reader) requestID(m *store.ChargedID) {
 	m.Key, m.ID, m.Age = strings.Clone(r.text(bucket.MaxKey)), strings.Clone(r.text(bucket.MaxID)), time.Duration(r.int())
 	d := &m.Decision
 	d.Allowed, d.Degraded, d.Source = r.bool(), r.bool(), bucket.Source(r.byte())

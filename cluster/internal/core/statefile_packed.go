@@ -72,17 +72,17 @@ func unpackState(s *store.State) {
 	}
 }
 
-// packAllowed stores Gone as a denial, since only allowed requests are remembered.
-func packAllowed(r *store.Remembered) bool { return r.Decision.Allowed && !r.Gone }
+// packAllowed stores Refunded as a denial, since only allowed requests are remembered.
+func packAllowed(r *store.ChargedID) bool { return r.Decision.Allowed && !r.Refunded }
 
-func unpackAllowed(r *store.Remembered) { r.Gone = !r.Decision.Allowed }
+func unpackAllowed(r *store.ChargedID) { r.Refunded = !r.Decision.Allowed }
 
 // unpack moves packed values to their own fields after decoding.
 func (m *Message) unpack() {
 	if m.hasClusterID() {
 		m.Fleet, m.Round = Term(m.Round), 0
 	}
-	if m.Kind == Beat && m.Boot == 0 && m.Epoch == voterSetsEpoch { // only a journaled heartbeat lacks Boot
+	if m.Kind == Heartbeat && m.Boot == 0 && m.Epoch == voterSetsEpoch { // only a journaled heartbeat lacks Boot
 		m.SavesVoters, m.Epoch = true, 0
 	}
 	for i := range m.Parts {

@@ -23,12 +23,12 @@ func TestEveryFieldSurvivesInStateFiles(t *testing.T) {
 		"Message.Parts.LostTerm": true, "Message.Parts.fillSeq": true, "Message.Parts.baseSeq": true,
 		"Message.Parts.ancestors": true, "Message.Parts.description": true, // the latter survives only without buckets
 	}
-	for _, kind := range []Kind{Beat, Merge, Release} {
+	for _, kind := range []Kind{Heartbeat, Merge, Release} {
 		m := fullMessage(t)
 		pl := &m.Parts[0]
 		m.Kind = kind
 		if kind == Merge { // some fields share their bytes
-			m.Fleet, pl.IDs[0].Gone = 0, false
+			m.Fleet, pl.IDs[0].Refunded = 0, false
 			for _, s := range []*store.State{&pl.States[0], &pl.Changes[0].State} {
 				s.Lent, s.Limit.Window = 0, bucket.None
 			}
@@ -70,8 +70,8 @@ func TestPackedFields(t *testing.T) {
 		want       Message
 		isOnlyRead bool
 	}{
-		{"000001090000000000", Message{Kind: Beat, Fleet: 9, SavesVoters: true}, false},
-		{"000701090000000000", Message{Kind: Beat, Fleet: 9, Boot: 7, Epoch: 1}, false},
+		{"000001090000000000", Message{Kind: Heartbeat, Fleet: 9, SavesVoters: true}, false},
+		{"000701090000000000", Message{Kind: Heartbeat, Fleet: 9, Boot: 7, Epoch: 1}, false},
 		{"050000000000000001000000000000000100000000", Message{Kind: Release, Parts: []Parcel{{Watermark: true}}}, false},
 		{"060000000000000001000000000000000100000000", Message{Kind: Merge, Parts: []Parcel{{Stale: true}}}, false},
 		{"060000000000000001000000000001080000000000", Message{Kind: Merge, Parts: []Parcel{{Cold: true, ColdFor: 4}}}, false},
@@ -92,7 +92,7 @@ func TestPackedFields(t *testing.T) {
 }
 
 func TestInvalidRecordIsRejected(t *testing.T) {
-	whole := (&Message{Kind: Beat, Wanted: []ring.Partition{1, 2}}).AppendRecord(nil)
+	whole := (&Message{Kind: Heartbeat, Wanted: []ring.Partition{1, 2}}).AppendRecord(nil)
 	for name, b := range map[string][]byte{
 		"nothing": {}, "an unknown kind": {byte(kinds), 0, 0, 0, 0, 0, 0, 0, 0}, "less": whole[:len(whole)-1], "more": append(whole, 0),
 		"a long list":    {byte(Merge), 0, 0, 0, 0xff, 0xff, 0xff, 0x7f},

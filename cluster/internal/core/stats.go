@@ -9,38 +9,38 @@ import (
 
 // Counts are informational totals since New.
 type Counts struct {
-	Claims uint64       // rounds of requesting partitions from all members
-	Moved  [hows]uint64 // partitions moved, by cause
-	Fenced uint64       // times this node stopped serving for lack of a quorum
+	Claims uint64             // rounds of requesting partitions from all members
+	Moved  [moveCauses]uint64 // partitions moved, by cause
+	Fenced uint64             // times this node stopped serving for lack of a quorum
 }
 
-// A Standing is a snapshot of a node's partition counts.
-type Standing struct {
+// A PartitionStats is a snapshot of a node's partition counts.
+type PartitionStats struct {
 	Counts
 
-	Held    int  // served here
-	Wanted  int  // targeted here but not yet held
-	Out     int  // being handed off
-	In      int  // wanted, and promised by another node
-	Stale   int  // frozen here while another node may serve
-	Exposed int  // held without a full replica
-	Copies  int  // replicas kept here
-	Term    Term // highest among held partitions
+	Held         int  // served here
+	Wanted       int  // targeted here but not yet held
+	Out          int  // being handed off
+	In           int  // wanted, and promised by another node
+	Stale        int  // frozen here while another node may serve
+	Unreplicated int  // held without a full replica
+	Replicas     int  // replicas kept here
+	Term         Term // highest among held partitions
 
 	// Lag is the age of the oldest unacknowledged change, or else the last acknowledgment's latency.
 	Lag time.Duration
 }
 
-// Standing scans all partitions and counts them by state.
-func (n *Core) Standing(now bucket.Instant) Standing {
-	s := Standing{Counts: n.stats.counts, Held: n.held}
+// PartitionStats scans all partitions and counts them by state.
+func (n *Core) PartitionStats(now bucket.Instant) PartitionStats {
+	s := PartitionStats{Counts: n.stats.counts, Held: n.held}
 	for p := range n.parts {
 		q := &n.parts[p]
 		switch q.state {
 		case holding:
 			s.Term = max(s.Term, q.term)
 			if q.replication.get().heir == nil && n.rings.heirOf(p) != nil {
-				s.Exposed++
+				s.Unreplicated++
 			}
 		case sending:
 			s.Out++
@@ -49,7 +49,7 @@ func (n *Core) Standing(now bucket.Instant) Standing {
 		case absent:
 		}
 		if q.replica.get().Exists() {
-			s.Copies++
+			s.Replicas++
 		}
 		if n.wantsPartition(p) {
 			s.Wanted++
@@ -62,7 +62,7 @@ func (n *Core) Standing(now bucket.Instant) Standing {
 		s.Lag = max(s.Lag, m.replicaLag(now))
 	}
 	if n.suspension.isActive { // reported like any quorum loss
-		s.Held, s.Stale, s.Exposed = 0, s.Stale+s.Held, 0
+		s.Held, s.Stale, s.Unreplicated = 0, s.Stale+s.Held, 0
 	}
 	return s
 }
@@ -83,25 +83,25 @@ func (m *member) replicaLag(now bucket.Instant) time.Duration {
 	return m.ackLatency
 }
 
-// How is the cause of a partition move.
-type How uint8
+// MoveCause is the cause of a partition move.
+type MoveCause uint8
 
 // Causes of partition moves.
 const (
-	TakenIn    How = iota // received by handoff
-	HandedOver            // sent by handoff
-	Promoted              // failed over from a replica
-	Cold                  // failed over without a complete replica, losing buckets
-	Founded               // never held before
-	Fenced                // stopped for lack of a quorum
-	GivenUp               // yielded to a holder with a higher term
-	hows
+	TakenIn    MoveCause = iota // received by handoff
+	HandedOver                  // sent by handoff
+	Promoted                    // failed over from a replica
+	Cold                        // failed over without a complete replica, losing buckets
+	Founded                     // never held before
+	Fenced                      // stopped for lack of a quorum
+	GivenUp                     // yielded to a holder with a higher term
+	moveCauses
 )
 
 // A Move is a cause and the other member involved, if any.
 type Move struct {
-	How  How
-	With ring.Member
+	Cause MoveCause
+	With  ring.Member
 }
 
 type stats struct {
@@ -109,7 +109,7 @@ type stats struct {
 	moves  map[Move]int // since the last call of Core.Moves
 }
 
-func (t *stats) countMove(how How, with ring.Member) {
+func (t *stats) countMove(how MoveCause, with ring.Member) {
 	if t.moves == nil {
 		t.moves = map[Move]int{}
 	}

@@ -227,7 +227,7 @@ func (tc *testCluster) exclude(side []ring.Member, gone ...ring.Member) {
 		tc.views[id] = slices.DeleteFunc(slices.Clone(tc.views[id]), func(m Member) bool { return slices.Contains(gone, m.ID) })
 		tc.updateView(id)
 		for _, other := range gone {
-			tc.cores[id].Gone(tc.now, Run{ID: other, Boot: 1})
+			tc.cores[id].MarkExited(tc.now, Incarnation{ID: other, Boot: 1})
 		}
 	}
 	tc.advance(simTick)
@@ -397,7 +397,7 @@ func TestUnacknowledgedHandoffUndoesNoRefund(t *testing.T) {
 	s.do("isolate", []string{string(sender.Self)})
 	s.wait("3s")
 	r := bucket.Request{Key: "k", Limit: bucket.Limit{Burst: 10}, Cost: 4}
-	if _, _, err := s.holderOf(p).Store.Give(s.now, p, &r); err != nil || sender.parts[p].state != stale {
+	if _, _, err := s.holderOf(p).Store.Credit(s.now, p, &r); err != nil || sender.parts[p].state != stale {
 		t.Fatalf("the sender's state is %d; error: %v", sender.parts[p].state, err)
 	}
 	s.do("repair", []string{string(sender.Self)})
@@ -440,7 +440,7 @@ func TestHolderAdoptsNoOtherEra(t *testing.T) {
 	heir, foreign := c.parts[0].replication.get().heir, (c.parts[0].term.era()+5)<<copies.EraBits
 	replica := s.cores[heir.id].copyIn(s.now, 0, inReplicas).Copy
 	c.claim.wanted, c.claim.elsewhere = []int{0}, []bool{false}
-	c.recordPlace(s.now, heir, 0, &Place{Term: foreign}, nil)
+	c.recordPlace(s.now, heir, 0, &PartitionInfo{Term: foreign}, nil)
 	if q := &c.parts[0]; q.term != q.ownTerm || q.term.era() <= foreign.era() || !c.includes(s.now, 0, &replica) {
 		t.Errorf("after hearing of %x, the holder is at %x, with the buckets of %x", foreign, q.term, q.ownTerm)
 	}

@@ -66,7 +66,7 @@ func (n *Core) tryResume(now bucket.Instant) bool {
 		return false
 	}
 	n.suspension.isActive = false
-	if n.Pause > 0 { // others may have admitted degraded requests
+	if n.StallAfter > 0 { // others may have admitted degraded requests
 		n.stall.begin(now, n.suspension.since-fence, n.held)
 	}
 	return true
@@ -74,8 +74,8 @@ func (n *Core) tryResume(now bucket.Instant) bool {
 
 // learnSession aborts the suspension if a witness has had a view without this node.
 func (n *Core) learnSession(now bucket.Instant, m *member, r *Reply) {
-	if n.suspension.isActive && m.isWitness && r.Meeting != m.remoteSession {
+	if n.suspension.isActive && m.isWitness && r.SessionID != m.remoteSession {
 		n.stopDeciding(now)
 	}
-	m.remoteSession = r.Meeting
+	m.remoteSession = r.SessionID
 }

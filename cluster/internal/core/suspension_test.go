@@ -49,7 +49,7 @@ func TestSuspendedNodeDoesNotResumeAfterFailover(t *testing.T) {
 	if !tc.cores["a"].suspension.isActive {
 		t.Fatal("the suspension ended too early")
 	}
-	tc.drop = func(_, _ ring.Member, m *Message) bool { return m.Kind != Beat } // claims would reveal the later term
+	tc.drop = func(_, _ ring.Member, m *Message) bool { return m.Kind != Heartbeat } // claims would reveal the later term
 	tc.advance(500 * time.Millisecond)
 	if held := tc.cores["a"].Held(); held != 0 {
 		t.Errorf("a resumes with %d partitions, want none", held)
@@ -91,7 +91,7 @@ func TestSuspendedNodeYieldsToLaterEra(t *testing.T) {
 	tc.isolateUntilFenced()
 	successor := a.newEra(tc.now, a.parts[p].term)
 	a.claim.wanted, a.claim.elsewhere = []int{p}, []bool{false}
-	a.recordPlace(tc.now, a.members["b"], 0, &Place{Partition: ring.Partition(p), Term: successor, Status: Keeps}, nil)
+	a.recordPlace(tc.now, a.members["b"], 0, &PartitionInfo{Partition: ring.Partition(p), Term: successor, Status: WillKeep}, nil)
 	if q := &a.parts[p]; q.state != stale || q.ownTerm >= successor {
 		t.Errorf("a's copy has the state %v and the term %d; want it stale and below %d", q.state, q.ownTerm, successor)
 	}

@@ -33,7 +33,7 @@ type testCluster struct {
 
 type delayed struct {
 	from ring.Member
-	Out
+	Envelope
 }
 
 func newTestCluster(t *testing.T, ids ...ring.Member) *testCluster {
@@ -54,7 +54,7 @@ func newTestCluster(t *testing.T, ids ...ring.Member) *testCluster {
 func (tc *testCluster) start(id ring.Member, founder bool) *Core {
 	tc.t.Helper()
 	c, err := New(Config{
-		Founder: founder, Gateway: isGateway(id), Self: id, Boot: max(tc.boots[id], 1),
+		MayBootstrap: founder, Gateway: isGateway(id), Self: id, Boot: max(tc.boots[id], 1),
 		Store: simStore(), Replicas: simStore(), Partitions: simPartitions,
 	})
 	if err != nil {
@@ -123,7 +123,7 @@ func (tc *testCluster) exchange() {
 	for more := true; more; {
 		more = false
 		for ; len(tc.inTransit) > 0 && tc.now.Sub(tc.inTransit[0].Sent) >= tc.delay; tc.inTransit = tc.inTransit[1:] {
-			tc.deliver(tc.inTransit[0].from, tc.inTransit[0].Out)
+			tc.deliver(tc.inTransit[0].from, tc.inTransit[0].Envelope)
 		}
 		for _, id := range sortedKeys(tc.cores) {
 			out := tc.cores[id].Outbox()
@@ -143,9 +143,9 @@ func (tc *testCluster) exchange() {
 }
 
 // deliver returns the reply, or nil if it or the message is lost.
-func (tc *testCluster) deliver(from ring.Member, o Out) *Reply {
+func (tc *testCluster) deliver(from ring.Member, o Envelope) *Reply {
 	to := tc.cores[o.To]
-	if o.Msg.Kind != Beat {
+	if o.Msg.Kind != Heartbeat {
 		tc.sent = append(tc.sent, fmt.Sprintf("%s to %s: %s", from, o.To, o.Msg.Kind.name()))
 	}
 	if to == nil || tc.drop != nil && tc.drop(from, o.To, o.Msg) {
@@ -157,7 +157,7 @@ func (tc *testCluster) deliver(from ring.Member, o Out) *Reply {
 	if err != nil {
 		tc.t.Fatal(err)
 	}
-	r := to.Tell(tc.now, from, msg).Append(nil)
+	r := to.Receive(tc.now, from, msg).Append(nil)
 	tc.maxBytes = max(tc.maxBytes, len(b), len(r))
 	if tc.dropReply != nil && tc.dropReply(from, o.To, o.Msg) {
 		tc.cores[from].Done(tc.now, o, nil)

@@ -2,7 +2,7 @@ package core
 
 import "github.com/noriahq/noria/bucket"
 
-// Tick does the periodic work. Call it every Config.Tick, or as Rest allows.
+// Tick does the periodic work. Call it every Config.Tick, or as NextTick allows.
 func (n *Core) Tick(now bucket.Instant) {
 	if n.rings.table == nil {
 		return

@@ -216,7 +216,7 @@ func (a *assembly) importEarly(now bucket.Instant, to *store.Store) {
 	for _, chunk := range a.recent {
 		var open []store.Reserved
 		for _, r := range a.reserved[chunk] {
-			if r.Settled || r.Undone {
+			if r.Settled || r.Canceled {
 				ended = append(ended, r)
 			} else {
 				open = append(open, r)
@@ -232,7 +232,7 @@ func (a *assembly) importEarly(now bucket.Instant, to *store.Store) {
 const reassemblyTimeout = time.Minute
 
 type assemblyKey struct {
-	sender    Run
+	sender    Incarnation
 	partition int
 }
 
@@ -240,7 +240,7 @@ type assemblyKey struct {
 type assemblies map[assemblyKey]*assembly
 
 // add returns the assembly that pl completes, or nil.
-func (all assemblies) add(now bucket.Instant, sender Run, pl *Parcel) *assembly {
+func (all assemblies) add(now bucket.Instant, sender Incarnation, pl *Parcel) *assembly {
 	key := assemblyKey{sender, int(pl.Partition)}
 	if a := all[key]; a == nil || a.chunks.round < pl.seq() {
 		all[key] = newAssembly(now, version{}, pl)

@@ -17,7 +17,7 @@ import (
 func TestRetriedTransferReplacesAbandonedOne(t *testing.T) {
 	r := assemblies{}
 	add := func(round uint64, chunk int) *assembly {
-		return r.add(0, Run{}, &Parcel{Term: 1, Round: round, Chunk: chunk, Chunks: 3, States: []store.State{{Key: fmt.Sprint(round)}}})
+		return r.add(0, Incarnation{}, &Parcel{Term: 1, Round: round, Chunk: chunk, Chunks: 3, States: []store.State{{Key: fmt.Sprint(round)}}})
 	}
 	for _, parcel := range [][2]int{{1, 0}, {2, 1}, {1, 2}, {2, 0}, {2, 0}} {
 		if add(uint64(parcel[0]), parcel[1]) != nil {
@@ -34,7 +34,7 @@ func TestRetriedTransferReplacesAbandonedOne(t *testing.T) {
 func TestUnfinishedTransferExpires(t *testing.T) {
 	tc := newTestCluster(t, "a")
 	a := tc.cores["a"]
-	a.assemblies.add(tc.now, Run{}, &Parcel{Term: 1, Round: 1, Chunks: 2})
+	a.assemblies.add(tc.now, Incarnation{}, &Parcel{Term: 1, Round: 1, Chunks: 2})
 	if tc.advance(reassemblyTimeout); len(a.assemblies) != 1 {
 		t.Error("the transfer has expired early")
 	}
@@ -151,7 +151,7 @@ func TestMinorityBranchesInSteps(t *testing.T) {
 		s.do("kill", []string{id})
 	}
 	a.updateFence(s.now)
-	if left, rest := countUnbranched(a), a.Rest(s.now); left == 0 || rest > simTick/2 {
+	if left, rest := countUnbranched(a), a.NextTick(s.now); left == 0 || rest > simTick/2 {
 		t.Errorf("%d partitions wait, and the next step is in %v", left, rest)
 	}
 	if s.advance(time.Second); countUnbranched(a) > 0 {

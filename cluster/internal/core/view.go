@@ -64,21 +64,21 @@ type member struct {
 	gone       bool // left the view, or restarted
 	hasFiles   bool // restarting the cluster from disk
 
-	misses  []quorum.Run // reported missing since the last heartbeat to it
-	movedTo []*member    // members presumed to have taken over its partitions in this view
+	misses  []quorum.Incarnation // reported missing since the last heartbeat to it
+	movedTo []*member            // members presumed to have taken over its partitions in this view
 
 	upgradeHolders int // the holder count in its stored data from a pre-journal release, or 0
 
 	// A session lasts while one node keeps another in every view. A node that loses its quorum is
 	// first suspended: it keeps its partitions without serving them. It resumes if a quorum of
 	// witnesses, peers whose sessions are unbroken, shows that nobody has failed it over.
-	localSession  uint64 // this node's session ID for it, sent as Reply.Meeting
+	localSession  uint64 // this node's session ID for it, sent as Reply.SessionID
 	remoteSession uint64 // its session ID for this node
 	isWitness     bool   // it had a session when the suspension began
 
 	ackedAt     bucket.Instant // send time of the last message that it acknowledged
 	respondedAt bucket.Instant // when this node last responded to it
-	heardAt     bucket.Instant // of its last message or response; see Hears
+	heardAt     bucket.Instant // of its last message or response; see IsResponsive
 	epoch       uint64         // of its last known view; 0 while it defers failover
 	lastEpoch   uint64         // of its last known view, even then
 	shared      sharedView     // the last past view that both had

@@ -26,24 +26,26 @@ func (n *Core) Size() int { return n.voters.Size() }
 // missing. It is safe for concurrent use.
 func (n *Core) Counted() int { return int(n.counted.Load()) }
 
-// Halved reports an even split: this node sees exactly half of the voters, and neither side can be serving.
-func (n *Core) Halved(now bucket.Instant) bool {
-	return !n.Gateway && !n.IsDeciding(now) && n.voters.IsHalved() && !n.roster.OthersMayDecide(now)
+// IsEvenSplit reports an even split: this node sees exactly half of the voters, and neither side can be serving.
+func (n *Core) IsEvenSplit(now bucket.Instant) bool {
+	return !n.Gateway && !n.IsDeciding(now) && n.voters.IsEvenSplit() && !n.roster.OthersMayDecide(now)
 }
 
 // Absent returns the missing members that still count: AbsentHolders, then non-voters.
-func (n *Core) Absent(now bucket.Instant) []Run {
-	return append(n.AbsentHolders(now), convertRuns[Run](n.roster.MissingNonVoters(now))...)
+func (n *Core) Absent(now bucket.Instant) []Incarnation {
+	return append(n.AbsentHolders(now), convertIncarnations[Incarnation](n.roster.MissingNonVoters(now))...)
 }
 
 // AbsentHolders returns the voters that are not in the view, sorted by ID.
-func (n *Core) AbsentHolders(now bucket.Instant) []Run { return convertRuns[Run](n.voters.Absent(now)) }
+func (n *Core) AbsentHolders(now bucket.Instant) []Incarnation {
+	return convertIncarnations[Incarnation](n.voters.Absent(now))
+}
 
-// Gone records evidence that r has exited, unless the view has that name. That incarnation and
+// MarkExited records evidence that r has exited, unless the view has that name. That incarnation and
 // older ones stop counting toward the quorum, unless they journal and the cluster has ever had
 // three voters. Call it between View and Outbox if possible, which saves the failover a claim round.
-func (n *Core) Gone(now bucket.Instant, r Run) {
-	n.roster.Exit(now, quorum.Run(r))
+func (n *Core) MarkExited(now bucket.Instant, r Incarnation) {
+	n.roster.Exit(now, quorum.Incarnation(r))
 	n.advanceQuorum(now)
 	if c := &n.claim; c.beganEarly && c.isUnsent(n.out) {
 		c.beganEarly = n.roster.OthersMayDecide(now)
@@ -113,15 +115,15 @@ func (n *Core) advanceQuorum(now bucket.Instant) {
 	}
 }
 
-func convertRuns[To, From Run | quorum.Run](from []From) (to []To) {
+func convertIncarnations[To, From Incarnation | quorum.Incarnation](from []From) (to []To) {
 	for _, r := range from {
 		to = append(to, To(r))
 	}
 	return to
 }
 
-func idsOf(runs []quorum.Run) (ids []ring.Member) {
-	for _, r := range runs {
+func idsOf(incarnations []quorum.Incarnation) (ids []ring.Member) {
+	for _, r := range incarnations {
 		ids = append(ids, r.ID)
 	}
 	return ids

@@ -71,7 +71,7 @@ func (a announcement) isInformed(m *member) bool {
 
 // awaitWatermark rejects pl in r, a Batch's reply, and queues watermarks, unless a quorum knows the
 // keeper. The changes are then retried.
-func (n *Core) awaitWatermark(o Out, pl *Parcel, r *Reply) {
+func (n *Core) awaitWatermark(o Envelope, pl *Parcel, r *Reply) {
 	if !r.Confirms(pl.Partition) {
 		return
 	}

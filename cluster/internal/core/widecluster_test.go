@@ -26,7 +26,7 @@ func newWideCluster(t testing.TB, partitions int, ids ...ring.Member) *wideClust
 	t.Helper()
 	wc := &wideCluster{t: t, partitions: partitions, now: 1}
 	for _, id := range ids {
-		config := Config{Self: id, Boot: 1, Founder: true, Encodes: true, Partitions: partitions}
+		config := Config{Self: id, Boot: 1, MayBootstrap: true, Encodes: true, Partitions: partitions}
 		for _, buckets := range []**store.Store{&config.Store, &config.Replicas} {
 			var err error
 			if *buckets, err = store.NewStore(store.StoreConfig{Partitions: partitions}); err != nil {
@@ -100,14 +100,14 @@ func (wc *wideCluster) tick(d time.Duration) (bytes int) {
 	return bytes
 }
 
-func (wc *wideCluster) deliver(from *Core, o Out) (bytes int) {
+func (wc *wideCluster) deliver(from *Core, o Envelope) (bytes int) {
 	to := slices.IndexFunc(wc.cores, func(c *Core) bool { return c.Self == o.To })
 	wire := o.Msg.Append(nil)
 	msg, err := wc.decoder.ReadMessage(wire)
 	if err != nil {
 		wc.t.Fatal(err)
 	}
-	back := wc.cores[to].Tell(wc.now, from.Self, msg).Append(nil)
+	back := wc.cores[to].Receive(wc.now, from.Self, msg).Append(nil)
 	r, err := ReadReply(back)
 	if err != nil {
 		wc.t.Fatal(err)
@@ -117,17 +117,17 @@ func (wc *wideCluster) deliver(from *Core, o Out) (bytes int) {
 }
 
 // crashLast ends the last core, and returns the survivors' next views and its run.
-func (wc *wideCluster) crashLast() ([]View, Run) {
+func (wc *wideCluster) crashLast() ([]View, Incarnation) {
 	lost := wc.cores[len(wc.cores)-1]
 	wc.cores = wc.cores[:len(wc.cores)-1]
-	return wc.views(), Run{ID: lost.Self, Boot: lost.Boot}
+	return wc.views(), Incarnation{ID: lost.Self, Boot: lost.Boot}
 }
 
 // onExit gives each core its view, together with the evidence of an exit.
-func (wc *wideCluster) onExit(views []View, lost Run) {
+func (wc *wideCluster) onExit(views []View, lost Incarnation) {
 	for i, c := range wc.cores {
 		c.View(wc.now, views[i])
-		c.Gone(wc.now, lost)
+		c.MarkExited(wc.now, lost)
 	}
 }
 

@@ -40,7 +40,7 @@ func (m *Message) typicalSize() int { return messageBytes + parcelBytes*len(m.Pa
 type Decoder struct{ scratch scratch }
 
 // ReadMessage decodes the output of Append, without aliasing b. The message is valid until the next
-// call of d. Core.Tell retains no reused memory. The error wraps ErrMessage.
+// call of d. Core.Receive retains no reused memory. The error wraps ErrMessage.
 func (d *Decoder) ReadMessage(b []byte) (*Message, error) {
 	d.scratch.reset()
 	c, m := newDecoding(b), new(Message)
@@ -87,9 +87,9 @@ func appendPartitions(b []byte, ps []ring.Partition) []byte {
 	return b
 }
 
-func appendRuns(b []byte, runs []Run) []byte {
-	b = binary.AppendUvarint(b, uint64(len(runs)))
-	for _, r := range runs {
+func appendIncarnations(b []byte, incarnations []Incarnation) []byte {
+	b = binary.AppendUvarint(b, uint64(len(incarnations)))
+	for _, r := range incarnations {
 		b = appendText(b, string(r.ID))
 		b = binary.AppendUvarint(b, r.Boot)
 		b = binary.AppendUvarint(b, uint64(max(0, r.For.Milliseconds())))
@@ -98,7 +98,7 @@ func appendRuns(b []byte, runs []Run) []byte {
 }
 
 // appendPlaces dictionary-encodes holder names.
-func appendPlaces(b []byte, places []Place) []byte {
+func appendPlaces(b []byte, places []PartitionInfo) []byte {
 	b = binary.AppendUvarint(b, uint64(len(places)))
 	names := map[ring.Member]int{}
 	last := ring.Partition(0)
@@ -161,7 +161,7 @@ func (p *Parcel) countIDs() int {
 }
 
 // eachID visits the request IDs of p and of its changes.
-func (p *Parcel) eachID(visit func(store.Remembered)) {
+func (p *Parcel) eachID(visit func(store.ChargedID)) {
 	for _, r := range p.IDs {
 		visit(r)
 	}

@@ -22,9 +22,9 @@ func (c *codec) message(m *Message) {
 	uintField(c, 4, &m.Round, math.MaxUint64)
 	uintField(c, 5, &m.Fleet, math.MaxUint64)
 	packedField(c, 6, &m.Wanted, appendPartitions, (*reader).partitions)
-	packedField(c, 7, &m.Missed, appendRuns, (*reader).runs)
-	packedField(c, 8, &m.Gone, appendRuns, (*reader).runs)
-	packedField(c, 9, &m.Gates, appendRuns, (*reader).runs)
+	packedField(c, 7, &m.MissingVoters, appendIncarnations, (*reader).runs)
+	packedField(c, 8, &m.Exited, appendIncarnations, (*reader).runs)
+	packedField(c, 9, &m.MissingNonVoters, appendIncarnations, (*reader).runs)
 	for i := range listField(c, 10, &m.Parts, c.r.parcels) {
 		c.parcel(&m.Parts[i])
 	}
@@ -42,19 +42,19 @@ func (c *codec) reply(r *Reply) {
 	uintField(c, 2, &r.Epoch, math.MaxUint64)
 	uintField(c, 3, &r.Boot, math.MaxUint64)
 	flagField(c, 4, &r.Founded)
-	packedField(c, 5, &r.Missed, appendRuns, (*reader).runs)
-	packedField(c, 6, &r.Gone, appendRuns, (*reader).runs)
-	packedField(c, 7, &r.Gates, appendRuns, (*reader).runs)
-	packedField(c, 8, &r.Left, appendRuns, (*reader).runs)
+	packedField(c, 5, &r.MissingVoters, appendIncarnations, (*reader).runs)
+	packedField(c, 6, &r.Exited, appendIncarnations, (*reader).runs)
+	packedField(c, 7, &r.MissingNonVoters, appendIncarnations, (*reader).runs)
+	packedField(c, 8, &r.Left, appendIncarnations, (*reader).runs)
 	uintField(c, 9, &r.Stage, stages-1)
 	flagField(c, 10, &r.Inherits)
-	uintField(c, 11, &r.Meeting, math.MaxUint64)
+	uintField(c, 11, &r.SessionID, math.MaxUint64)
 	textField(c, 12, &r.Quorum, math.MaxInt)
 	uintField(c, 13, &r.UpgradeHolders, maxHolders)
-	packedField(c, 14, &r.Places, appendPlaces, (*reader).places)
+	packedField(c, 14, &r.Partitions, appendPlaces, (*reader).places)
 	packedField(c, 15, &r.Taken, appendPartitions, (*reader).partitions)
-	packedField(c, 16, &r.Partly, appendPartitions, (*reader).partitions)
-	packedField(c, 17, &r.Never, appendPartitions, (*reader).partitions)
+	packedField(c, 16, &r.Partial, appendPartitions, (*reader).partitions)
+	packedField(c, 17, &r.Rejected, appendPartitions, (*reader).partitions)
 	flagField(c, 18, &r.defersFailover)
 	for i := range listField(c, 19, &r.reports, nil) {
 		c.replicaReport(&r.reports[i])
@@ -203,15 +203,15 @@ func (c *codec) requestIDs(f field, p *Parcel) {
 			c.requestID(&p.IDs[i])
 		}
 	} else if recordsField(c, f, p.countIDs()) > 0 {
-		p.eachID(func(r store.Remembered) { c.requestID(&r) })
+		p.eachID(func(r store.ChargedID) { c.requestID(&r) })
 	}
 }
 
-func (c *codec) requestID(r *store.Remembered) {
+func (c *codec) requestID(r *store.ChargedID) {
 	ownedTextField(c, 1, &r.Key, bucket.MaxKey)
 	ownedTextField(c, 2, &r.ID, bucket.MaxID)
 	intField(c, 3, &r.Age)
-	flagField(c, 4, &r.Gone)
+	flagField(c, 4, &r.Refunded)
 	flagField(c, 5, &r.Decision.Allowed)
 	flagField(c, 6, &r.Decision.Degraded)
 	uintField(c, 7, &r.Decision.Source, math.MaxUint8)
@@ -241,11 +241,11 @@ func (c *codec) reservation(r *store.Reserved) {
 	intField(c, 5, &r.Cost)
 	uintField(c, 6, &r.Round, math.MaxUint64)
 	intField(c, 7, &r.Left)
-	intField(c, 8, &r.Least)
+	intField(c, 8, &r.MaxRefund)
 	intField(c, 9, &r.Debt)
 	intField(c, 10, &r.Charged)
 	flagField(c, 11, &r.Settled)
-	flagField(c, 12, &r.Undone)
+	flagField(c, 12, &r.Canceled)
 	uintField(c, 13, &r.Step, math.MaxUint64)
 	c.end()
 }

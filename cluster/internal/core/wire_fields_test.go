@@ -92,7 +92,7 @@ func fullMessage(t testing.TB) *Message {
 }
 
 func fullReply(t testing.TB) *Reply {
-	places := func(p ring.Partition) []Place { return []Place{*fill(t, &Place{Partition: p})} }
+	places := func(p ring.Partition) []PartitionInfo { return []PartitionInfo{*fill(t, &PartitionInfo{Partition: p})} }
 	return fill(t, &Reply{
 		defersFailover: true, reports: []replicaReport{{1, versionAt(2, 3), versionAt(4, 5), true, 6, 7, 8}},
 		awaited: []ring.Partition{9}, unconfirmed: []ring.Partition{10}, wantedOffers: []ring.Partition{11},

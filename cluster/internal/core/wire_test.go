@@ -19,9 +19,9 @@ var sameMessage = cmp.Options{cmpopts.EquateEmpty(), cmp.AllowUnexported(Message
 
 func drawText(most int) *rapid.Generator[string] { return rapid.StringN(0, most/4, most) }
 
-func drawRuns(t *rapid.T, name string) []Run {
-	return rapid.SliceOfN(rapid.Custom(func(t *rapid.T) Run {
-		return Run{
+func drawRuns(t *rapid.T, name string) []Incarnation {
+	return rapid.SliceOfN(rapid.Custom(func(t *rapid.T) Incarnation {
+		return Incarnation{
 			ring.Member(drawText(ring.MaxMember).Draw(t, "id")), rapid.Uint64().Draw(t, "boot"),
 			time.Duration(rapid.IntRange(0, maxAbsentMillis).Draw(t, "for")) * time.Millisecond,
 		}
@@ -63,9 +63,9 @@ func drawReserved(t *rapid.T) store.Reserved {
 	return store.Reserved{
 		Key: drawText(bucket.MaxKey).Draw(t, "key"), ID: drawText(bucket.MaxID).Draw(t, "id"), Limit: drawState(t).Limit,
 		Cost: rapid.Int64().Draw(t, "cost"), Round: rapid.Uint64().Draw(t, "round"), Left: time.Duration(rapid.Int64().Draw(t, "left")),
-		Least: rapid.Int64().Draw(t, "least"), Debt: rapid.Int64().Draw(t, "debt"),
+		MaxRefund: rapid.Int64().Draw(t, "least"), Debt: rapid.Int64().Draw(t, "debt"),
 		Charged: rapid.Int64().Draw(t, "charged"), Settled: rapid.Bool().Draw(t, "settled"),
-		Undone: rapid.Bool().Draw(t, "undone"), Step: rapid.Uint64().Draw(t, "step"),
+		Canceled: rapid.Bool().Draw(t, "undone"), Step: rapid.Uint64().Draw(t, "step"),
 	}
 }
 
@@ -81,11 +81,11 @@ func drawParcel(t *rapid.T) Parcel {
 		return store.Change{Partition: int(p.Partition), State: drawState(t), Replaces: rapid.Bool().Draw(t, "replaces")}
 	}), 0, 4).Draw(t, "changes")
 	p.Reserved = rapid.SliceOfN(rapid.Custom(drawReserved), 0, 4).Draw(t, "reserved")
-	p.IDs = rapid.SliceOfN(rapid.Custom(func(t *rapid.T) store.Remembered {
+	p.IDs = rapid.SliceOfN(rapid.Custom(func(t *rapid.T) store.ChargedID {
 		allowed := rapid.Bool().Draw(t, "allowed")
-		return store.Remembered{
-			Gone: !allowed,
-			Key:  drawText(bucket.MaxKey).Draw(t, "key"), ID: drawText(bucket.MaxID).Draw(t, "id"),
+		return store.ChargedID{
+			Refunded: !allowed,
+			Key:      drawText(bucket.MaxKey).Draw(t, "key"), ID: drawText(bucket.MaxID).Draw(t, "id"),
 			Age: time.Duration(rapid.Int64().Draw(t, "age")),
 			Decision: bucket.Decision{
 				Allowed: allowed, Degraded: rapid.Bool().Draw(t, "degraded"), Source: bucket.FromLease,
@@ -98,9 +98,9 @@ func drawParcel(t *rapid.T) Parcel {
 	return p
 }
 
-func drawPlaces(t *rapid.T, name string) []Place {
-	return rapid.SliceOfN(rapid.Custom(func(t *rapid.T) Place {
-		return Place{
+func drawPlaces(t *rapid.T, name string) []PartitionInfo {
+	return rapid.SliceOfN(rapid.Custom(func(t *rapid.T) PartitionInfo {
+		return PartitionInfo{
 			Partition: ring.Partition(rapid.Uint16().Draw(t, "partition")),
 			Status:    Status(rapid.IntRange(0, int(statuses)-1).Draw(t, "status")),
 			Term:      drawTerm(t), Copy: drawTerm(t),
@@ -113,7 +113,7 @@ func drawMessage(t *rapid.T) *Message {
 	return &Message{
 		Kind: Kind(rapid.IntRange(0, int(kinds)-1).Draw(t, "kind")), Boot: rapid.Uint64().Draw(t, "boot"),
 		Epoch: rapid.Uint64().Draw(t, "epoch"), Round: rapid.Uint64().Draw(t, "round"), Wanted: drawPartitions(t, "wanted"),
-		Missed: drawRuns(t, "missed"), Gone: drawRuns(t, "gone"), Gates: drawRuns(t, "gates"),
+		MissingVoters: drawRuns(t, "missed"), Exited: drawRuns(t, "gone"), MissingNonVoters: drawRuns(t, "gates"),
 		Parts:  rapid.SliceOfN(rapid.Custom(drawParcel), 0, 4).Draw(t, "parts"),
 		Quorum: rapid.String().Draw(t, "quorum"), Stage: drawStage(t),
 		Inherits: rapid.Bool().Draw(t, "inherits"),
@@ -140,13 +140,13 @@ func TestReplyRoundTrip(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		want := &Reply{
 			Known: rapid.Bool().Draw(t, "known"), Founded: rapid.Bool().Draw(t, "founded"), Boot: rapid.Uint64().Draw(t, "boot"),
-			Epoch: rapid.Uint64().Draw(t, "epoch"), Missed: drawRuns(t, "missed"), Gone: drawRuns(t, "gone"), Gates: drawRuns(t, "gates"),
-			Places: drawPlaces(t, "places"), Taken: drawPartitions(t, "taken"),
-			Partly: drawPartitions(t, "partly"), Never: drawPartitions(t, "never"),
+			Epoch: rapid.Uint64().Draw(t, "epoch"), MissingVoters: drawRuns(t, "missed"), Exited: drawRuns(t, "gone"), MissingNonVoters: drawRuns(t, "gates"),
+			Partitions: drawPlaces(t, "places"), Taken: drawPartitions(t, "taken"),
+			Partial: drawPartitions(t, "partly"), Rejected: drawPartitions(t, "never"),
 			Quorum: rapid.String().Draw(t, "quorum"),
 			Stage:  drawStage(t), Inherits: rapid.Bool().Draw(t, "inherits"),
-			Meeting: rapid.Uint64().Draw(t, "meeting"),
-			Left:    drawRuns(t, "left"),
+			SessionID: rapid.Uint64().Draw(t, "meeting"),
+			Left:      drawRuns(t, "left"),
 		}
 		got, err := ReadReply(want.Append(nil))
 		if err != nil {
@@ -169,21 +169,21 @@ func TestReadRejectsInvalidEncoding(t *testing.T) {
 			t.Errorf("ReadMessage of %s = %+v, %v; want ErrMessage", name, m, err)
 		}
 	}
-	bad := (&Reply{Places: []Place{{Status: statuses}}}).Append(nil)
+	bad := (&Reply{Partitions: []PartitionInfo{{Status: statuses}}}).Append(nil)
 	if r, err := ReadReply(bad); !errors.Is(err, ErrMessage) {
 		t.Errorf("ReadReply of an unknown status = %+v, %v; want ErrMessage", r, err)
 	}
-	high := (&Reply{Places: []Place{{Term: maxTerm + 1}}}).Append(nil)
+	high := (&Reply{Partitions: []PartitionInfo{{Term: maxTerm + 1}}}).Append(nil)
 	if r, err := ReadReply(high); !errors.Is(err, ErrMessage) {
 		t.Errorf("ReadReply of a term that no partition has = %+v, %v; want ErrMessage", r, err)
 	}
 }
 
 func FuzzReadMessage(f *testing.F) {
-	f.Add((&Message{Kind: Claim, Boot: 3, Wanted: []ring.Partition{1, 2, 90}, Missed: []Run{{ID: "a", Boot: 1}}}).Append(nil))
+	f.Add((&Message{Kind: Claim, Boot: 3, Wanted: []ring.Partition{1, 2, 90}, MissingVoters: []Incarnation{{ID: "a", Boot: 1}}}).Append(nil))
 	f.Add((&Message{Kind: Handoff, Parts: []Parcel{{
 		Partition: 4, Term: 2, Round: 7, Chunks: 1, States: []store.State{{Key: "k", Limit: bucket.Limit{Burst: 5}, Debt: 3}},
-		IDs: []store.Remembered{{Key: "k", ID: "i"}},
+		IDs: []store.ChargedID{{Key: "k", ID: "i"}},
 	}}}).Append(nil))
 	f.Add(fullMessage(f).Append(nil))
 	f.Add(historyMessage().Append(nil))
@@ -210,9 +210,9 @@ func FuzzReadMessage(f *testing.F) {
 }
 
 func FuzzReadReply(f *testing.F) {
-	f.Add((&Reply{Known: true, Places: []Place{{Partition: 3, Status: Keeps, Term: 9, Holder: "b"}, {Holder: "b"}}}).Append(nil))
+	f.Add((&Reply{Known: true, Partitions: []PartitionInfo{{Partition: 3, Status: WillKeep, Term: 9, Holder: "b"}, {Holder: "b"}}}).Append(nil))
 	f.Add(fullReply(f).Append(nil))
-	f.Add((&Reply{Taken: []ring.Partition{1}, Partly: []ring.Partition{2}, Never: []ring.Partition{3}}).Append(nil))
+	f.Add((&Reply{Taken: []ring.Partition{1}, Partial: []ring.Partition{2}, Rejected: []ring.Partition{3}}).Append(nil))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		r, err := ReadReply(b)
 		if err != nil {

@@ -60,7 +60,7 @@ func (f *fixture) check(r bucket.Request, inFlight ...func()) bucket.Decision {
 	if isDenied {
 		return d
 	}
-	sent, response := f.Now(), protocol.Answer{Holder: f.holder, Term: f.term}
+	sent, response := f.Now(), protocol.Response{Holder: f.holder, Term: f.term}
 	d = must(f.store.Take(sent, 0, &r))
 	for _, event := range inFlight {
 		event()
@@ -174,7 +174,7 @@ func TestUncertainDenialIsNotCached(t *testing.T) {
 	f, r := newFixture(t), request("1/h")
 	for _, isDegraded := range []bool{false, true} {
 		for ticket := range uint64(2) {
-			d, response := bucket.Decision{RetryAfter: time.Hour, Degraded: isDegraded}, protocol.Answer{Holder: "b", Term: 1, Ticket: ticket}
+			d, response := bucket.Decision{RetryAfter: time.Hour, Degraded: isDegraded}, protocol.Response{Holder: "b", Term: 1, Ticket: ticket}
 			if isCached := f.FromResponse(0, 0, &r, &d, &response) != nil; isCached != (!isDegraded && ticket == 0) {
 				t.Errorf("degraded %v, ticket %d: cached %v", isDegraded, ticket, isCached)
 			}

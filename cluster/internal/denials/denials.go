@@ -191,19 +191,19 @@ func Lifetime(r *bucket.Request, d *bucket.Decision) time.Duration {
 
 // FromResponse returns the denial to cache for the holder's decision on r, or nil. A response with
 // a Ticket is provisional, and is not cached.
-func (d *Cache) FromResponse(sent bucket.Instant, p ring.Partition, r *bucket.Request, dec *bucket.Decision, a *protocol.Answer) *Denial {
+func (d *Cache) FromResponse(sent bucket.Instant, p ring.Partition, r *bucket.Request, dec *bucket.Decision, resp *protocol.Response) *Denial {
 	wait := min(Lifetime(r, dec), timing.MaxDenialTTL)
-	if wait <= 0 || a.Ticket != 0 {
+	if wait <= 0 || resp.Ticket != 0 {
 		return nil
 	}
 	v := d.View()
 	holder, term := d.Routes.Route(p)
-	if v == nil || holder != a.Holder || term > a.Term || v.Table.Target(p) != holder {
+	if v == nil || holder != resp.Holder || term > resp.Term || v.Table.Target(p) != holder {
 		return nil // the partition is moving, and its next holder would send no invalidation
 	}
 	e := &Denial{
 		key: strings.Clone(r.Key), limit: r.Limit, cost: r.Cost, part: p, holder: holder, from: v.Member(holder),
-		term: a.Term, table: v.Table, sentAt: sent,
+		term: resp.Term, table: v.Table, sentAt: sent,
 		until: sent + bucket.Instant(wait), refreshAt: d.Now() + bucket.Instant(wait), decision: *dec, renewed: make(chan struct{}),
 		maxDelay: LongestDelay(r),
 	}

@@ -79,9 +79,9 @@ func TestDeployment(t *testing.T) {
 func (f *testCluster) checkIdleTraffic(atRest tally, holders int) {
 	f.t.Helper()
 	model, gateway, holder := cost.Fleet{Holders: holders, Gateways: f.size - holders}, atRest.gateway, atRest.holder
-	err := cost.Near("heartbeats of a holder at rest", holder[heartbeats]/holder[seconds], model.RestingBeats())
+	err := cost.Near("heartbeats of a holder at rest", holder[heartbeats]/holder[seconds], model.IdleHeartbeats())
 	if model.Gateways > 0 {
-		err = errors.Join(err, cost.Near("heartbeats of a gateway at rest", gateway[heartbeats]/gateway[seconds], model.Calls()))
+		err = errors.Join(err, cost.Near("heartbeats of a gateway at rest", gateway[heartbeats]/gateway[seconds], model.GatewayHeartbeats()))
 	}
 	if err != nil {
 		f.t.Error(err)

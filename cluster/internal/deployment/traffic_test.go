@@ -13,7 +13,7 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// An Ask is a request to a peer. OpTell marks those that carry a message of package core. A gateway
+// OpCoreMessage marks those that carry a message of package core. A gateway
 // is a node with no partitions and no vote.
 
 // A counter is a per-node metric. Messages count both when sent and when served.
@@ -93,17 +93,17 @@ func (m *meter) take() roleCounts {
 	return c
 }
 
-func (m *meter) countRequest(a *protocol.Ask) {
-	if a.Op != protocol.OpTell {
+func (m *meter) countRequest(req *protocol.Request) {
+	if req.Op != protocol.OpCoreMessage {
 		m.count(checks, 1)
 		return
 	}
-	msg, err := new(core.Decoder).ReadMessage(a.Body)
+	msg, err := new(core.Decoder).ReadMessage(req.Body)
 	if err != nil {
 		panic(err) // a node of this build encoded it
 	}
 	switch msg.Kind {
-	case core.Beat:
+	case core.Heartbeat:
 		m.count(heartbeats, 1)
 	case core.Replicate:
 		m.count(replicas, 1)
@@ -125,9 +125,9 @@ func (t meteredTransport) Peer(id ring.Member, addr string) protocol.Peer {
 	return meteredPeer{t.Transport.Peer(id, addr), t.meter}
 }
 
-func (t meteredTransport) Greet(ctx context.Context, addr string) (protocol.Hello, error) {
+func (t meteredTransport) Handshake(ctx context.Context, addr string) (protocol.Hello, error) {
 	t.count(greetings, 1)
-	return t.Transport.Greet(ctx, addr)
+	return t.Transport.Handshake(ctx, addr)
 }
 
 type meteredPeer struct {
@@ -135,10 +135,10 @@ type meteredPeer struct {
 	*meter
 }
 
-func (p meteredPeer) Ask(a *protocol.Ask) {
-	p.countRequest(a)
-	p.count(coreBytes, len(a.Body))
-	p.Peer.Ask(a)
+func (p meteredPeer) Send(req *protocol.Request) {
+	p.countRequest(req)
+	p.count(coreBytes, len(req.Body))
+	p.Peer.Send(req)
 }
 
 type meteredHandler struct {
@@ -146,14 +146,14 @@ type meteredHandler struct {
 	*meter
 }
 
-func (h meteredHandler) Answer(from ring.Member, asks []protocol.Ask) {
-	h.Handler.Answer(from, asks)
-	for i := range asks {
-		if asks[i].Op == protocol.OpTell { // only holders get such messages
+func (h meteredHandler) Handle(from ring.Member, reqs []protocol.Request) {
+	h.Handler.Handle(from, reqs)
+	for i := range reqs {
+		if reqs[i].Op == protocol.OpCoreMessage { // only holders get such messages
 			h.setHolder()
 		}
-		h.countRequest(&asks[i])
-		h.count(coreBytes, len(asks[i].Answer.Body))
+		h.countRequest(&reqs[i])
+		h.count(coreBytes, len(reqs[i].Response.Body))
 	}
 }
 

@@ -65,8 +65,8 @@ func (f *Failover) addLost(now bucket.Instant, m *peers.Member) {
 func (f *Failover) onStep(moves map[core.Move]int, takeovers []core.Takeover) {
 	f.unopened += len(takeovers)
 	if len(f.lost) > 0 {
-		f.promoted += moves[core.Move{How: core.Promoted}]
-		f.cold += moves[core.Move{How: core.Cold}]
+		f.promoted += moves[core.Move{Cause: core.Promoted}]
+		f.cold += moves[core.Move{Cause: core.Cold}]
 	}
 }
 

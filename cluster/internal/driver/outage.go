@@ -28,7 +28,7 @@ func (d *Driver) updateOutage(c *core.Core, now bucket.Instant) {
 	}
 	o.isJoining.Store(!c.IsAdmitted())
 	o.voters.Store(int64(c.Size()))
-	o.isHalved.Store(!decides && c.Halved(now))
+	o.isHalved.Store(!decides && c.IsEvenSplit(now))
 	if decides {
 		o.since.Store(0)
 	} else {
@@ -59,8 +59,8 @@ func (o *Outage) Voters() int64 { return o.voters.Load() }
 // IsJoining reports whether this node waits for its admission.
 func (o *Outage) IsJoining() bool { return o.isJoining.Load() }
 
-// IsHalved reports whether this node sees exactly half of the holders, so that the other half does not decide either.
-func (o *Outage) IsHalved() bool { return o.isHalved.Load() }
+// IsEvenSplit reports whether this node sees exactly half of the holders, so that the other half does not decide either.
+func (o *Outage) IsEvenSplit() bool { return o.isHalved.Load() }
 
 // IsCertain reports whether this node knows that it has no quorum, so that checks need not wait. It
 // is false at a node that stalled and is about to get its quorum back.

@@ -51,14 +51,14 @@ func (d *Driver) Counted() int { return d.core.Counted() }
 func (d *Driver) Await(p ring.Partition) { d.core.Await(p) }
 
 // Wake makes an idle core tick soon, without locking.
-func (d *Driver) Wake() { d.core.Stir() }
+func (d *Driver) Wake() { d.core.WakeIfIdle() }
 
 // Partitions returns the number of partitions.
 func (d *Driver) Partitions() int { return d.core.Partitions }
 
 // Absent returns the missing members that still count toward the quorum.
-func (d *Driver) Absent() []core.Run {
-	return Read(d, func(c *core.Core) []core.Run { return c.Absent(d.now()) })
+func (d *Driver) Absent() []core.Incarnation {
+	return Read(d, func(c *core.Core) []core.Incarnation { return c.Absent(d.now()) })
 }
 
 // LastKnownTokens returns what is left of req's quota or window, or 0 unless this node was the last
@@ -132,8 +132,8 @@ func (d *Driver) HolderIndex(v *peers.View, p ring.Partition) int {
 
 // CollectAfterStall starts collecting what other nodes admitted for p during a stall, if needed.
 func (d *Driver) CollectAfterStall(p ring.Partition) {
-	if _, hasStalled := d.core.DoubtsSince(p); hasStalled && !d.core.IsDoubtReported() {
-		d.Step(func(c *core.Core, _ bucket.Instant) { c.ReportDoubt() })
+	if _, hasStalled := d.core.UnreconciledSince(p); hasStalled && !d.core.IsStallReported() {
+		d.Step(func(c *core.Core, _ bucket.Instant) { c.ReportStall() })
 	}
 }
 
@@ -143,9 +143,9 @@ func (d *Driver) IsHolder(p ring.Partition) bool {
 	return holder == d.core.Self
 }
 
-// Hears reports whether id's heartbeats or other messages still arrive.
-func (d *Driver) Hears(id ring.Member) bool {
-	return Read(d, func(c *core.Core) bool { return c.Hears(d.now(), id) })
+// IsResponsive reports whether id's heartbeats or other messages still arrive.
+func (d *Driver) IsResponsive(id ring.Member) bool {
+	return Read(d, func(c *core.Core) bool { return c.IsResponsive(d.now(), id) })
 }
 
 // Divergent returns the hash of the core's view, and the holders that are not known to share it.

@@ -90,20 +90,20 @@ func read[T any](e *Election, get func(*core.Core) T) (result T) {
 	return result
 }
 
-// WithOwnStanding updates and returns this node's entry in members, which gossip reports late.
-func (e *Election) WithOwnStanding(g *gossip.Gossip, members []gossip.Member) gossip.Member {
+// WithOwnState updates and returns this node's entry in members, which gossip reports late.
+func (e *Election) WithOwnState(g *gossip.Gossip, members []gossip.Member) gossip.Member {
 	i := slices.IndexFunc(members, func(m gossip.Member) bool { return m.ID == e.config.Self && m.Boot == e.config.Boot })
 	if i < 0 {
 		return gossip.Member{}
 	}
-	members[i].Standing = g.Standing()
+	members[i].ElectionState = g.ElectionState()
 	members[i].Gateway = e.config.Gateway || members[i].Candidate
 	return members[i]
 }
 
 // Begin promotes a candidate before its first view, if the cluster is so small that all nodes hold.
 func (e *Election) Begin(g *gossip.Gossip, members []gossip.Member) {
-	self := e.WithOwnStanding(g, members)
+	self := e.WithOwnState(g, members)
 	candidates := countFunc(members, func(m gossip.Member) bool { return m.Candidate && !m.Draining })
 	if self.Candidate && !e.config.IsLeaving() && (hasHolder(members) || candidates == 1) &&
 		len(roles.Selected(members, e.config.Holders)) == candidates {
@@ -117,16 +117,16 @@ func (e *Election) Review(g *gossip.Gossip, v *peers.View) {
 		return
 	}
 	members := slices.Clone(v.Gossiped)
-	self := e.WithOwnStanding(g, members)
+	self := e.WithOwnState(g, members)
 	switch {
 	case self.Candidate:
 		e.reviewCandidate(g, v, members, self)
 	case e.config.IsLeaving():
 		e.reviewRetirement(g, members, self)
 	default:
-		e.reviewNeeds(g, v, self.Standing)
+		e.reviewNeeds(g, v, self.ElectionState)
 	}
-	if g.Standing() != self.Standing {
+	if g.ElectionState() != self.ElectionState {
 		wait.Signal(e.due)
 	}
 }
@@ -143,7 +143,7 @@ func (e *Election) reviewCandidate(g *gossip.Gossip, v *peers.View, members []go
 		e.config.Log.Info("promoted to holder to replace a leaving node")
 		return
 	}
-	if read(e, (*core.Core).Unsaved) > 0 { // a failover asks only holders for their copies
+	if read(e, (*core.Core).Unmerged) > 0 { // a failover asks only holders for their copies
 		e.promote(g, roles.NewSeat(members, self))
 		e.config.Log.Info("promoted to holder because a leaving node has sent its buckets here")
 		return
@@ -156,7 +156,7 @@ func (e *Election) reviewCandidate(g *gossip.Gossip, v *peers.View, members []go
 	})
 	isBlocked := voters > 0 && read(e, func(c *core.Core) bool { return v.LacksQuorum(c, e.config.Now()) })
 	self.Stranded = isBlocked && !hasHolder(members)
-	g.SetStanding(self.Standing)
+	g.SetElectionState(self.ElectionState)
 	e.observeVoters(voters)
 	selected := roles.Selected(members, e.config.Holders)
 	rank := slices.IndexFunc(selected, func(m gossip.Member) bool { return m.ID == e.config.Self })
@@ -208,12 +208,12 @@ func (e *Election) wakeAfter(delay time.Duration) {
 // promote takes effect in the core with the next view.
 func (e *Election) promote(g *gossip.Gossip, seat ring.Member) {
 	e.isSelected.Store(true)
-	g.SetStanding(gossip.Standing{Seat: seat})
+	g.SetElectionState(gossip.ElectionState{Seat: seat})
 }
 
 // reviewNeeds announces how many holders the keys need, unless partitions are moving. The number
 // falls only by two or more, to avoid flapping.
-func (e *Election) reviewNeeds(g *gossip.Gossip, v *peers.View, s gossip.Standing) {
+func (e *Election) reviewNeeds(g *gossip.Gossip, v *peers.View, s gossip.ElectionState) {
 	at, isTarget := v.Table.Index(e.config.Self)
 	if !isTarget || time.Since(e.needsAt) < estimateInterval {
 		return
@@ -227,7 +227,7 @@ func (e *Election) reviewNeeds(g *gossip.Gossip, v *peers.View, s gossip.Standin
 	needs := roles.Needs(keys, maxKeys, float64(held)/float64(v.Table.Params().Partitions))
 	if needs > s.Needs || needs+1 < s.Needs {
 		s.Needs = needs
-		g.SetStanding(s)
+		g.SetElectionState(s)
 	}
 }
 

@@ -36,7 +36,7 @@ func parseMembers(text string) (members []gossip.Member) {
 		m.Candidate = state == "" || m.Stranded
 		m.Gateway = m.Candidate
 		if successor, ok := strings.CutPrefix(state, "names-"); ok {
-			m.Successor = parseMembers(successor)[0].RunID()
+			m.Successor = parseMembers(successor)[0].IncarnationID()
 		}
 		members = append(members, m)
 	}
@@ -77,7 +77,7 @@ func newCandidate() *candidate {
 // run reviews the members whenever that is due, and returns the time until the promotion or the timeout.
 func (c *candidate) run(members string, timeout time.Duration) time.Duration {
 	v, began, end := viewOf(parseMembers(members)), time.Now(), time.After(timeout)
-	for c.Review(c.gossip, v); c.gossip.Standing().Candidate; c.Review(c.gossip, v) {
+	for c.Review(c.gossip, v); c.gossip.ElectionState().Candidate; c.Review(c.gossip, v) {
 		select {
 		case <-c.Due():
 		case <-end:
@@ -136,7 +136,7 @@ func TestSuccessorInheritsSeat(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCandidate()
 		c.run("a:holder b:names-m c:holder m", never)
-		if got := c.gossip.Standing(); got != (gossip.Standing{Seat: "b"}) {
+		if got := c.gossip.ElectionState(); got != (gossip.ElectionState{Seat: "b"}) {
 			t.Errorf("standing: %+v", got)
 		}
 	})
@@ -149,7 +149,7 @@ func TestBegin(t *testing.T) {
 	} {
 		c := newCandidate()
 		c.Begin(c.gossip, parseMembers(members))
-		if got := !c.gossip.Standing().Candidate; got != want {
+		if got := !c.gossip.ElectionState().Candidate; got != want {
 			t.Errorf("%s: promoted %v, want %v", members, got, want)
 		}
 	}
@@ -211,18 +211,18 @@ func TestRetirement(t *testing.T) {
 				c.AwaitSuccessor(ctx, v, false, func() time.Duration { return time.Hour })
 			}(viewOf(members))
 			for newest := &members[len(members)-1]; ctx.Err() == nil; time.Sleep(10 * time.Millisecond) {
-				if test.accepts && time.Since(began) == acceptAfter && c.gossip.Standing().Successor == newest.RunID() {
-					newest.Gateway, newest.Standing = false, gossip.Standing{Seat: "m"}
+				if test.accepts && time.Since(began) == acceptAfter && c.gossip.ElectionState().Successor == newest.IncarnationID() {
+					newest.Gateway, newest.ElectionState = false, gossip.ElectionState{Seat: "m"}
 				}
 				c.Review(c.gossip, viewOf(members))
 			}
 			c.Review(c.gossip, viewOf(members))
-			if took := time.Since(began).Round(quietPeriod / 2); took != test.want || c.gossip.Standing().Retiring != (took > 0) {
-				t.Errorf("%s: waited %v, want %v; standing %+v", name, took, test.want, c.gossip.Standing())
+			if took := time.Since(began).Round(quietPeriod / 2); took != test.want || c.gossip.ElectionState().Retiring != (took > 0) {
+				t.Errorf("%s: waited %v, want %v; standing %+v", name, took, test.want, c.gossip.ElectionState())
 			}
 			c.EndRetirement()
 			c.Review(c.gossip, viewOf(members))
-			if c.gossip.Standing().Retiring {
+			if c.gossip.ElectionState().Retiring {
 				t.Errorf("%s: still retiring after the handoff", name)
 			}
 		})

@@ -56,8 +56,8 @@ type retirement struct {
 func (r *retirement) mayNameSuccessor(now time.Time, members []gossip.Member, self ring.Member, isLate bool) bool {
 	runs, isWave := make(map[uint64]bool, len(members)), false
 	for _, m := range members {
-		runs[m.RunID()] = true
-		if !r.runs[m.RunID()] {
+		runs[m.IncarnationID()] = true
+		if !r.runs[m.IncarnationID()] {
 			r.joinedAt = now
 		}
 		isWave = isWave || m.ID != self && (m.Retiring || m.Draining)
@@ -78,7 +78,7 @@ func (e *Election) reviewRetirement(g *gossip.Gossip, members []gossip.Member, s
 	r := &e.retirement
 	if r.isSettled.Load() {
 		self.Retiring = self.Retiring && !r.isOver.Load()
-		g.SetStanding(self.Standing)
+		g.SetElectionState(self.ElectionState)
 		return
 	}
 	next, ok := roles.Successor(members, self, e.config.Holders)
@@ -88,9 +88,9 @@ func (e *Election) reviewRetirement(g *gossip.Gossip, members []gossip.Member, s
 	}
 	self.Retiring = true
 	if self.Successor != 0 || r.isUrgent.Load() || r.mayNameSuccessor(time.Now(), g.Members(), self.ID, read(e, (*core.Core).WasLate)) {
-		self.Successor = next.RunID()
+		self.Successor = next.IncarnationID()
 	}
-	g.SetStanding(self.Standing)
+	g.SetElectionState(self.ElectionState)
 	switch {
 	case self.Successor == 0:
 		e.wakeAfter(quietPeriod / 4)

@@ -26,7 +26,7 @@ func TestLeaversBeginWithDifferentReceivers(t *testing.T) {
 			t.Errorf("%s tries %s, want %s", self, got, want)
 		}
 	}
-	v.Members[v.Self].Successor = receivers[1].RunID()
+	v.Members[v.Self].Successor = receivers[1].IncarnationID()
 	if got := spread(receivers, v)[0].ID; got != "y" {
 		t.Errorf("a leaver begins with %s, want its successor y", got)
 	}

@@ -21,10 +21,10 @@ type recordingPeer struct {
 	bodies [][]byte
 }
 
-func (p *recordingPeer) Ask(a *protocol.Ask) {
-	p.bodies = append(p.bodies, a.Body)
-	a.Answer.Body = (&core.Reply{Known: true}).Append(nil)
-	a.Done(nil)
+func (p *recordingPeer) Send(req *protocol.Request) {
+	p.bodies = append(p.bodies, req.Body)
+	req.Response.Body = (&core.Reply{Known: true}).Append(nil)
+	req.Done(nil)
 }
 
 func TestResignationFollowsWatermarksOfAllPartitions(t *testing.T) {

@@ -24,7 +24,7 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// An ID identifies a charge by its sender and the number in the peer request (Ask.Hold), which is 0
+// An ID identifies a charge by its sender and the number in the peer request (Request.Hold), which is 0
 // without a hold.
 type ID struct {
 	From   ring.Member
@@ -34,7 +34,7 @@ type ID struct {
 // Attempt returns the name under which a store records the taken tokens.
 func (id ID) Attempt() (a store.Attempt) {
 	if id.Number != 0 {
-		a = store.Attempt{Asker: max(ring.Hash(string(id.From)), 1), Number: id.Number}
+		a = store.Attempt{Coordinator: max(ring.Hash(string(id.From)), 1), Number: id.Number}
 	}
 	return a
 }
@@ -74,8 +74,8 @@ type Config struct {
 	}
 	Peers interface {
 		View() *peers.View
-		NewAsk(op protocol.Op) *protocol.Ask
-		ReleaseAsk(a *protocol.Ask)
+		NewRequest(op protocol.Op) *protocol.Request
+		ReleaseRequest(req *protocol.Request)
 	}
 	Tasks interface {
 		Go(task func()) bool

@@ -35,7 +35,7 @@ type node struct {
 
 type silentPeer struct{ protocol.Peer }
 
-func (silentPeer) Ask(a *protocol.Ask) { a.Done(protocol.ErrPeerLost) }
+func (silentPeer) Send(req *protocol.Request) { req.Done(protocol.ErrPeerLost) }
 
 func withNode(t *testing.T, text string, test func(*testing.T, *node)) {
 	synctest.Test(t, func(t *testing.T) {
@@ -157,7 +157,7 @@ func TestLaterHolds(t *testing.T) {
 			end(isRolledBack)
 			time.Sleep(time.Second)
 			if !isRolledBack {
-				n.store.Give(n.now(), 0, n.items(6)[0].Request) // like refill
+				n.store.Credit(n.now(), 0, n.items(6)[0].Request) // like refill
 			}
 			n.hold(2, 6)
 			if d, ticket := n.check(5, ticket); d.Allowed || (ticket != 0) != isRolledBack {

@@ -20,10 +20,10 @@ import (
 )
 
 const (
-	// Most is the largest number of members in a file.
-	Most = 32
+	// MaxMembers is the largest number of members in a file.
+	MaxMembers = 32
 
-	// maxFileSize fits Most members.
+	// maxFileSize fits MaxMembers members.
 	maxFileSize = 64 << 10
 
 	format = 1
@@ -111,8 +111,8 @@ func (f *File) parse(b []byte) ([]Member, error) {
 		return nil, fmt.Errorf("%w: it has format %d, this release reads %d", ErrContent, c.Format, format)
 	case c.Node != f.node || c.Label != f.label:
 		return nil, fmt.Errorf("%w: node %q of cluster %q wrote it, this is node %q of %q", ErrForeign, c.Node, c.Label, f.node, f.label)
-	case len(c.Members) > Most:
-		return nil, fmt.Errorf("%w: it has %d members, expected at most %d", ErrContent, len(c.Members), Most)
+	case len(c.Members) > MaxMembers:
+		return nil, fmt.Errorf("%w: it has %d members, expected at most %d", ErrContent, len(c.Members), MaxMembers)
 	}
 	for _, m := range c.Members {
 		if err := m.check(); err != nil {
@@ -143,11 +143,11 @@ func splitLast(addr string) (host, port string, ok bool) {
 	return addr[:at], addr[at+1:], true
 }
 
-// Save atomically stores up to Most members, and times out after two seconds. It creates the
+// Save atomically stores up to MaxMembers members, and times out after two seconds. It creates the
 // directory if Load found none, but fails if it has since vanished, because the disk may have been
 // removed.
 func (f *File) Save(members []Member) error {
-	c := content{Format: format, Node: f.node, Label: f.label, Members: members[:min(len(members), Most)]}
+	c := content{Format: format, Node: f.node, Label: f.label, Members: members[:min(len(members), MaxMembers)]}
 	var b bytes.Buffer
 	out := json.NewEncoder(&b)
 	out.SetIndent("", "  ")

@@ -52,7 +52,7 @@ func TestSaveCapsMembers(t *testing.T) {
 		t.Fatal(err)
 	}
 	got, err := f.Load()
-	if diff := cmp.Diff(many[:Most], got); diff != "" || err != nil {
+	if diff := cmp.Diff(many[:MaxMembers], got); diff != "" || err != nil {
 		t.Errorf("Load: %v (-want +got):\n%s", err, diff)
 	}
 }
@@ -84,7 +84,7 @@ func TestInvalidContentIsRejectedAndReplaced(t *testing.T) {
 		"other JSON":   {`{"a": [1, 2]}`, ErrContent},
 		"huge":         {strings.Repeat(" ", 1<<20) + string(good), ErrContent},
 		"later format": {whole(content{Format: 2, Node: "a", Label: "noria"}), ErrContent},
-		"too many":     {whole(content{Format: 1, Node: "a", Label: "noria", Members: make([]Member, Most+1)}), ErrContent},
+		"too many":     {whole(content{Format: 1, Node: "a", Label: "noria", Members: make([]Member, MaxMembers+1)}), ErrContent},
 		"no address": {
 			whole(content{Format: 1, Node: "a", Label: "noria", Members: []Member{{ID: "b", Gossip: "x", Peer: "y:1"}}}), ErrContent,
 		},

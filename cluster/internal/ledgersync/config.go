@@ -28,8 +28,8 @@ type Core interface {
 type Peers interface {
 	View() *peers.View
 	Followed() *peers.View
-	NewAsk(protocol.Op) *protocol.Ask
-	ReleaseAsk(*protocol.Ask)
+	NewRequest(protocol.Op) *protocol.Request
+	ReleaseRequest(*protocol.Request)
 }
 
 // Config configures a Syncer. Now, IsGateway and Peers.View are also called within Core.Inspect.

@@ -41,13 +41,13 @@ type directLink struct {
 	from, to *testNode
 }
 
-func (l directLink) Ask(a *protocol.Ask) {
+func (l directLink) Send(req *protocol.Request) {
 	if l.from.isCut.Load() || l.to.isCut.Load() {
-		a.Done(protocol.ErrPeerLost)
+		req.Done(protocol.ErrPeerLost)
 		return
 	}
-	l.to.Serve(l.from.config.Self, a)
-	a.Done(nil)
+	l.to.Serve(l.from.config.Self, req)
+	req.Done(nil)
 }
 
 func newTestNodes() (a, b, c *testNode) {
@@ -176,7 +176,7 @@ func votingCore(size int) (_ *core.Core, now bucket.Instant) {
 	for i := range size {
 		id := ring.Member(fmt.Sprint(i))
 		ids, view.Members = append(ids, id), append(view.Members, core.Member{ID: id, Boot: 1})
-		cores[id] = orPanic(core.New(core.Config{Self: id, Boot: 1, Store: newStore(), Replicas: newStore(), Partitions: partitions, Founder: true}))
+		cores[id] = orPanic(core.New(core.Config{Self: id, Boot: 1, Store: newStore(), Replicas: newStore(), Partitions: partitions, MayBootstrap: true}))
 	}
 	view.Table = orPanic(orPanic(ring.NewBuilder(ring.Params{Partitions: partitions, VirtualNodes: 8})).Table(ids))
 	for _, c := range cores {
@@ -187,7 +187,7 @@ func votingCore(size int) (_ *core.Core, now bucket.Instant) {
 		for _, id := range ids {
 			cores[id].Tick(now)
 			for _, out := range slices.Clone(cores[id].Outbox()) {
-				cores[id].Done(now, out, cores[out.To].Tell(now, id, out.Msg))
+				cores[id].Done(now, out, cores[out.To].Receive(now, id, out.Msg))
 			}
 		}
 	}

@@ -23,7 +23,7 @@ type departures struct {
 	links  *links
 
 	mu    sync.Mutex
-	byRun map[core.Run]*departure // guarded by mu
+	byRun map[core.Incarnation]*departure // guarded by mu
 }
 
 type departure struct {
@@ -67,11 +67,11 @@ func (d *departures) track(next []gossip.Member, now time.Time) {
 	}
 }
 
-func (d *departures) remove(exited Runs) {
+func (d *departures) remove(exited Incarnations) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	for run := range exited {
-		delete(d.byRun, run)
+	for inc := range exited {
+		delete(d.byRun, inc)
 	}
 }
 
@@ -87,10 +87,12 @@ func (d *departures) relayOf(m *gossip.Member) protocol.Endpoint {
 
 // takeDue returns the absent members to probe, holders first and then in turn. It drops those that the
 // core does not miss.
-func (d *departures) takeDue(absent Runs, now time.Time) (members []gossip.Member) {
+func (d *departures) takeDue(absent Incarnations, now time.Time) (members []gossip.Member) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	maps.DeleteFunc(d.byRun, func(_ core.Run, e *departure) bool { return now.Sub(e.leftAt) > keepFormer && !absent.Has(&e.member) })
+	maps.DeleteFunc(d.byRun, func(_ core.Incarnation, e *departure) bool {
+		return now.Sub(e.leftAt) > keepFormer && !absent.Has(&e.member)
+	})
 	var holders, gateways []*departure
 	for _, e := range slices.SortedFunc(maps.Values(d.byRun), func(a, b *departure) int { return a.probedAt.Compare(b.probedAt) }) {
 		switch {
@@ -116,7 +118,7 @@ func (d *departures) onExit(m *gossip.Member) {
 	}
 }
 
-func (d *departures) exitedAmong(absent Runs) (members []*gossip.Member) {
+func (d *departures) exitedAmong(absent Incarnations) (members []*gossip.Member) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for _, e := range d.byRun {

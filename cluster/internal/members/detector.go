@@ -30,15 +30,15 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// A Greeter does a handshake with a peer address. protocol.Transport implements it.
-type Greeter interface {
-	Greet(ctx context.Context, addr string) (protocol.Hello, error)
+// A Handshaker does a handshake with a peer address. protocol.Transport implements it.
+type Handshaker interface {
+	Handshake(ctx context.Context, addr string) (protocol.Hello, error)
 }
 
 // Core is what a Detector reads from the node's core. Its methods are safe for concurrent use.
 type Core interface {
-	Hears(id ring.Member) bool // see core.Core.Hears
-	Absent() []core.Run        // see core.Core.Absent
+	IsResponsive(id ring.Member) bool // see core.Core.IsResponsive
+	Absent() []core.Incarnation       // see core.Core.Absent
 }
 
 // A Prober is the part of *gossip.Gossip that a Detector uses.
@@ -52,7 +52,7 @@ type Prober interface {
 // DetectorConfig configures a Detector. Only Find is optional.
 type DetectorConfig struct {
 	Self      ring.Member
-	Transport Greeter // links are monitored if it is also a protocol.Relayer
+	Transport Handshaker // links are monitored if it is also a protocol.Relayer
 	Core      Core
 	IsSlow    func(ring.Member) bool                  // reports whether the member's silence may only mean that it is busy
 	Find      func(context.Context) ([]string, error) // returns the gossip addresses that DNS lists
@@ -82,19 +82,19 @@ func NewDetector(c DetectorConfig) *Detector {
 	d.probes = probes{self: c.Self, greeter: c.Transport, relayer: relayer, isFailing: d.links.isFailing}
 	d.exits = exits{
 		probes: &d.probes, tasks: &d.tasks, changed: d.changed, relayOf: d.departed.relayOf,
-		examined: Runs{}, exited: Runs{}, dropped: map[core.Run]time.Time{},
+		examined: Incarnations{}, exited: Incarnations{}, dropped: map[core.Incarnation]time.Time{},
 	}
 	d.links = links{
-		probes: &d.probes, tasks: &d.tasks, changed: d.changed, isSlow: c.IsSlow, log: c.Log, byRun: map[core.Run]*link{},
+		probes: &d.probes, tasks: &d.tasks, changed: d.changed, isSlow: c.IsSlow, log: c.Log, byRun: map[core.Incarnation]*link{},
 		onAlive: func(m *gossip.Member) {
 			d.exits.withdraw(m)
 			d.silences.onResponse(m)
 		},
 	}
-	d.listings = listings{probes: &d.probes, byRun: map[core.Run]*listing{}}
-	d.departed = departures{probes: &d.probes, links: &d.links, byRun: map[core.Run]*departure{}}
+	d.listings = listings{probes: &d.probes, byRun: map[core.Incarnation]*listing{}}
+	d.departed = departures{probes: &d.probes, links: &d.links, byRun: map[core.Incarnation]*departure{}}
 	d.grace = gracePeriods{core: c.Core, changed: d.changed}
-	d.silences = silences{probes: &d.probes, links: &d.links, tasks: &d.tasks, core: c.Core, changed: d.changed, byRun: map[core.Run]*silence{}}
+	d.silences = silences{probes: &d.probes, links: &d.links, tasks: &d.tasks, core: c.Core, changed: d.changed, byRun: map[core.Incarnation]*silence{}}
 	return d
 }
 
@@ -120,10 +120,10 @@ func (d *Detector) Run(ctx context.Context, g Prober) error {
 	return ctx.Err()
 }
 
-func (d *Detector) absent() Runs {
-	absent := Runs{}
-	for _, run := range d.config.Core.Absent() {
-		absent[core.Run{ID: run.ID, Boot: run.Boot}] = struct{}{}
+func (d *Detector) absent() Incarnations {
+	absent := Incarnations{}
+	for _, inc := range d.config.Core.Absent() {
+		absent[core.Incarnation{ID: inc.ID, Boot: inc.Boot}] = struct{}{}
 	}
 	return absent
 }
@@ -187,8 +187,8 @@ func (d *Detector) OnConnect(m *gossip.Member) {
 // An Assessment is the basis of a view.
 type Assessment struct {
 	Members  []gossip.Member // those of gossip, and those that are still heard; sorted by ID
-	Excluded Runs            // to leave out of the view: Exited, and silent or stepped-down members that no route reaches
-	Exited   Runs            // to pass to core.Core.Gone; one that is not among Members is returned only once
+	Excluded Incarnations    // to leave out of the view: Exited, and silent or stepped-down members that no route reaches
+	Exited   Incarnations    // to pass to core.Core.MarkExited; one that is not among Members is returned only once
 }
 
 // Assess combines all signals with the gossiped and current members, both sorted by ID. steppedDown
@@ -219,17 +219,17 @@ func (d *Detector) Unreachable() []ring.Member { return d.links.unreachable() }
 // IsIsolated reports whether the member id is alive, but left out of the view because no route reaches it.
 func (d *Detector) IsIsolated(id ring.Member) bool { return d.links.isExcluded(id) }
 
-// Runs is a set of member incarnations. One's exit says nothing about others, because a node may
+// Incarnations is a set of member incarnations. One's exit says nothing about others, because a node may
 // briefly use a live member's name.
-type Runs map[core.Run]struct{}
+type Incarnations map[core.Incarnation]struct{}
 
 // Has reports whether r has this run of m.
-func (r Runs) Has(m *gossip.Member) bool {
+func (r Incarnations) Has(m *gossip.Member) bool {
 	_, ok := r[runOf(m)]
 	return ok
 }
 
-func runOf(m *gossip.Member) core.Run { return core.Run{ID: m.ID, Boot: m.Boot} }
+func runOf(m *gossip.Member) core.Incarnation { return core.Incarnation{ID: m.ID, Boot: m.Boot} }
 
 // tasks starts goroutines as children of Detector.Run.
 type tasks struct {

@@ -66,7 +66,7 @@ type fixtureState struct {
 	probes, queries int
 	isHeard, isSlow bool
 	isRelaySilent   bool
-	absent          []core.Run
+	absent          []core.Incarnation
 	findable, met   []gossip.Member // unknown to the Detector, before and after Rejoin
 	listed          []string
 	dnsErr          error
@@ -114,13 +114,14 @@ func (w *fixture) with(change func(*fixtureState)) fixtureState {
 	return w.state
 }
 
-func (w *fixture) snapshot() fixtureState    { return w.with(func(*fixtureState) {}) }
-func (w *fixture) set(p ports)               { w.with(func(s *fixtureState) { s.ports = p }) }
-func (w *fixture) Absent() []core.Run        { return w.snapshot().absent }
-func (w *fixture) hasExited() bool           { return w.Assess(w.members, nil, "").Exited.Has(w.b) }
+func (w *fixture) snapshot() fixtureState     { return w.with(func(*fixtureState) {}) }
+func (w *fixture) set(p ports)                { w.with(func(s *fixtureState) { s.ports = p }) }
+func (w *fixture) Absent() []core.Incarnation { return w.snapshot().absent }
+func (w *fixture) hasExited() bool { return w.Assess(w.members, nil, "").Exited.Has(w.b) }
+
 func (w *fixture) withoutB() []gossip.Member { return slices.Delete(slices.Clone(w.members), 1, 2) }
 
-func (w *fixture) Hears(id ring.Member) bool {
+func (w *fixture) IsResponsive(id ring.Member) bool {
 	s := w.snapshot()
 	return s.isHeard || id != "b" && !s.isRelaySilent || id == "a" || id == "g"
 }
@@ -129,7 +130,7 @@ func (w *fixture) Route(_ ring.Member, via protocol.Endpoint) {
 	w.with(func(s *fixtureState) { s.route = via })
 }
 
-func (w *fixture) Greet(ctx context.Context, _ string) (protocol.Hello, error) {
+func (w *fixture) Handshake(ctx context.Context, _ string) (protocol.Hello, error) {
 	return w.Probe(ctx, protocol.Endpoint{}, protocol.Endpoint{})
 }
 
@@ -405,7 +406,7 @@ func TestDNSEvidence(t *testing.T) {
 					t.Errorf("%d queries in a healthy cluster, expected at most 10", w.snapshot().queries)
 				}
 				w.with(func(s *fixtureState) {
-					s.listed, s.dnsErr, s.absent = tc.after, tc.err, []core.Run{{ID: "b", Boot: 1, For: 1}}
+					s.listed, s.dnsErr, s.absent = tc.after, tc.err, []core.Incarnation{{ID: "b", Boot: 1, For: 1}}
 				})
 				for _, expected := range []bool{false, false, tc.isEvidence, false} {
 					if got := w.Assess(w.withoutB(), nil, "").Exited.Has(w.b); got != expected {
@@ -445,7 +446,7 @@ func TestUnlistedMemberWithOpenConnection(t *testing.T) {
 
 // A member that gossip has dropped is probed until it exits, or the core stops missing it.
 func TestExitOfAbsentMember(t *testing.T) {
-	const maxExitDelay = GreetWait + 3500*time.Millisecond // a probe under way, and a tick each to end it, probe again and report
+	const maxExitDelay = HandshakeWait + 3500*time.Millisecond // a probe under way, and a tick each to end it, probe again and report
 	paused, killed := ports{drops, drops, drops}, ports{rejects, rejects, rejects}
 	for name, tc := range map[string]struct {
 		before   func(*fixture)
@@ -509,7 +510,7 @@ func TestSuccessorIsFoundBeforeExit(t *testing.T) {
 
 // loseB removes b from gossip, and makes the core miss it.
 func (w *fixture) loseB() {
-	w.with(func(s *fixtureState) { s.absent = []core.Run{{ID: "b", Boot: 1, For: 1}} })
+	w.with(func(s *fixtureState) { s.absent = []core.Incarnation{{ID: "b", Boot: 1, For: 1}} })
 	w.Assess(w.withoutB(), w.members, "")
 }
 

@@ -49,8 +49,8 @@ type listings struct {
 	isUncapped atomic.Bool // a result has had more than cloudMapRecords
 
 	mu       sync.Mutex
-	byRun    map[core.Run]*listing // guarded by mu
-	resultAt time.Time             // the time of the last result; guarded by mu
+	byRun    map[core.Incarnation]*listing // guarded by mu
+	resultAt time.Time                     // the time of the last result; guarded by mu
 }
 
 // Find calls DetectorConfig.Find, which must be set, and records its result.
@@ -83,11 +83,11 @@ func (l *listings) track(members []gossip.Member, now time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for i := range members {
-		run := runOf(&members[i])
-		e := l.byRun[run]
+		inc := runOf(&members[i])
+		e := l.byRun[inc]
 		if e == nil {
 			e = &listing{joined: now}
-			l.byRun[run] = e
+			l.byRun[inc] = e
 		}
 		if e.isReported { // the evidence was wrong, so DNS has to list the member again before it counts
 			*e = listing{joined: now}
@@ -97,11 +97,11 @@ func (l *listings) track(members []gossip.Member, now time.Time) {
 }
 
 // prune drops the runs (member incarnations) that are neither members nor absent.
-func (l *listings) prune(absent Runs, now time.Time) {
+func (l *listings) prune(absent Incarnations, now time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	maps.DeleteFunc(l.byRun, func(run core.Run, e *listing) bool {
-		if e.left.IsZero() && l.probes.byRun(run) == nil {
+	maps.DeleteFunc(l.byRun, func(inc core.Incarnation, e *listing) bool {
+		if e.left.IsZero() && l.probes.byRun(inc) == nil {
 			e.left = now
 		}
 		return !e.left.IsZero() && now.Sub(e.left) > keepFormer && !absent.Has(&e.member)
@@ -158,7 +158,7 @@ func (l *listings) record(addrs []string, err error, now time.Time) {
 }
 
 // needsResult reports whether a query could yield evidence.
-func (l *listings) needsResult(absent Runs, now time.Time) bool {
+func (l *listings) needsResult(absent Incarnations, now time.Time) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, e := range l.byRun {
@@ -172,13 +172,13 @@ func (l *listings) needsResult(absent Runs, now time.Time) bool {
 }
 
 // isMissed reports whether DNS can still give evidence on e.
-func (e *listing) isMissed(absent Runs) bool {
+func (e *listing) isMissed(absent Incarnations) bool {
 	return e.wasListed && !e.isReported && !e.left.IsZero() && absent.Has(&e.member)
 }
 
 // takeUnlisted returns some of the absent members that DNS has not listed for unlistedFor. The caller
 // passes each to onProbed.
-func (l *listings) takeUnlisted(absent Runs) (members []gossip.Member) {
+func (l *listings) takeUnlisted(absent Incarnations) (members []gossip.Member) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, e := range l.byRun {

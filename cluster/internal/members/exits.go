@@ -37,9 +37,9 @@ type exits struct {
 	relayOf func(*gossip.Member) protocol.Endpoint
 
 	mu       sync.Mutex
-	examined Runs                   // being probed; guarded by mu
-	exited   Runs                   // kept while gossip lists them; guarded by mu
-	dropped  map[core.Run]time.Time // exited, and since when gossip has not listed them; guarded by mu
+	examined Incarnations                   // being probed; guarded by mu
+	exited   Incarnations                   // kept while gossip lists them; guarded by mu
+	dropped  map[core.Incarnation]time.Time // exited, and since when gossip has not listed them; guarded by mu
 }
 
 // suspect examines m, which has closed its connection or refuses connections.
@@ -71,8 +71,8 @@ func (e *exits) suspectAbsent(m *gossip.Member, onExit func(*gossip.Member)) {
 func (e *exits) recheck() {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	for run := range e.exited {
-		if m := e.probes.byRun(run); m != nil {
+	for inc := range e.exited {
+		if m := e.probes.byRun(inc); m != nil {
 			e.verify(m)
 		}
 	}
@@ -119,23 +119,23 @@ func (e *exits) withdraw(m *gossip.Member) {
 
 // collect returns all verdicts, and then sets aside those on runs (member incarnations) whose end gossip
 // has noticed. A process's last message can arrive after that, and makes gossip list it again.
-func (e *exits) collect(now time.Time) Runs {
+func (e *exits) collect(now time.Time) Incarnations {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	for run, at := range e.dropped {
+	for inc, at := range e.dropped {
 		if now.Sub(at) > keepFormer {
-			delete(e.dropped, run)
-		} else if m := e.probes.byRun(run); m != nil {
-			delete(e.dropped, run)
-			e.exited[run] = struct{}{}
+			delete(e.dropped, inc)
+		} else if m := e.probes.byRun(inc); m != nil {
+			delete(e.dropped, inc)
+			e.exited[inc] = struct{}{}
 			e.verify(m)
 		}
 	}
 	all := maps.Clone(e.exited)
-	for run := range all {
-		if e.probes.byRun(run) == nil {
-			delete(e.exited, run)
-			e.dropped[run] = now
+	for inc := range all {
+		if e.probes.byRun(inc) == nil {
+			delete(e.exited, inc)
+			e.dropped[inc] = now
 		}
 	}
 	return all

@@ -61,7 +61,7 @@ func (j *Joiner) possibleMembers(ctx context.Context, g Gossip) map[string]func(
 		byAddr[m.Gossip] = func(id ring.Member) bool { return id == m.ID }
 	}
 	found, _ := g.Find(ctx) // Join reports the error
-	resolving, cancel := context.WithTimeout(ctx, GreetWait)
+	resolving, cancel := context.WithTimeout(ctx, HandshakeWait)
 	defer cancel()
 	for _, addr := range resolveSeeds(resolving, slices.Concat(j.config.Seeds, found[:min(len(found), maxSweep)])) {
 		byAddr[addr] = func(ring.Member) bool { return true }
@@ -89,7 +89,7 @@ func (j *Joiner) awaitSurvey(ctx context.Context, s *survey) {
 				"address", addrs[0], "address_count", len(addrs), "waited", waited,
 				"help", "if they belong to another program, remove them from the seeds; otherwise the clusters merge once they respond")
 			return
-		case waited >= GreetWait:
+		case waited >= HandshakeWait:
 			err := fmt.Errorf("%w: %s: %w; a slow cluster may be running there, so this node waits up to %v before it starts one",
 				ErrNoSeed, strings.Join(addrs[:min(len(addrs), maxSilentListed)], ", "), gossip.ErrSilent, timeout)
 			if j.attempts.silentErr.Swap(&err) == nil {
@@ -148,7 +148,7 @@ func (s *survey) try(ctx context.Context, addr string, isWanted func(ring.Member
 		return true
 	}
 	began := time.Now()
-	return s.gossip.Meet(ctx, addr) == nil || time.Since(began) < GreetWait // a prompt failure is a rejection
+	return s.gossip.Meet(ctx, addr) == nil || time.Since(began) < HandshakeWait // a prompt failure is a rejection
 }
 
 // awaited returns the pending addresses that have accepted a connection, or may yet, sorted.

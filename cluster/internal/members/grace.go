@@ -21,8 +21,8 @@ const graceCheckInterval = 100 * time.Millisecond
 type gracePeriods struct {
 	core    Core
 	changed chan<- struct{}
-	since   map[core.Run]time.Time // when gossip dropped each
-	timer   *time.Timer            // triggers the next check; may be nil
+	since   map[core.Incarnation]time.Time // when gossip dropped each
+	timer   *time.Timer                    // triggers the next check; may be nil
 }
 
 // extend adds those members to gossiped. All lists are sorted by ID. Leaving gateways get no grace
@@ -32,7 +32,7 @@ func (r *gracePeriods) extend(gossiped, inView []gossip.Member, now time.Time) [
 		r.timer.Stop()
 	}
 	all, before := slices.Clone(gossiped), r.since
-	r.since = map[core.Run]time.Time{}
+	r.since = map[core.Incarnation]time.Time{}
 	for was, is := range gossip.PairByID(inView, gossiped) {
 		if is >= 0 {
 			continue
@@ -40,7 +40,7 @@ func (r *gracePeriods) extend(gossiped, inView []gossip.Member, now time.Time) [
 		dropped := &inView[was]
 		since := cmp.Or(before[runOf(dropped)], now)
 		isLeavingGateway := dropped.Draining && dropped.Gateway
-		if !isLeavingGateway && now.Sub(since) < timing.MaxGracePeriod && r.core.Hears(dropped.ID) {
+		if !isLeavingGateway && now.Sub(since) < timing.MaxGracePeriod && r.core.IsResponsive(dropped.ID) {
 			r.since[runOf(dropped)], all = since, append(all, *dropped)
 		}
 	}

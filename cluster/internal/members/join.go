@@ -43,7 +43,7 @@ type JoinerConfig struct {
 	AloneAfter   time.Duration
 	SkipRefusing bool
 	Known        *known.File
-	Transport    Greeter
+	Transport    Handshaker
 	Log          *slog.Logger
 
 	CanFind         bool                      // Gossip.Find looks for more seeds
@@ -229,7 +229,7 @@ func (j *Joiner) IsFound(ctx context.Context, g Gossip, members []gossip.Member)
 	if len(others) == 0 || slices.ContainsFunc(others, func(o gossip.Member) bool { return !o.Gateway }) {
 		return len(others) > 0
 	}
-	ctx, cancel := context.WithTimeout(ctx, GreetWait)
+	ctx, cancel := context.WithTimeout(ctx, HandshakeWait)
 	defer cancel()
 	return g.Meet(ctx, others[0].Gossip) == nil
 }

@@ -23,7 +23,7 @@ func (*fakeGossip) Find(context.Context) ([]string, error)      { return []strin
 func (*fakeGossip) Join(context.Context, []string) (int, error) { return 0, nil }
 func (*fakeGossip) Members() []gossip.Member                    { return []gossip.Member{{ID: "a"}} }
 
-func (*fakeGossip) Greet(context.Context, string) (protocol.Hello, error) {
+func (*fakeGossip) Handshake(context.Context, string) (protocol.Hello, error) {
 	return protocol.Hello{ID: "b", Boot: 2}, nil
 }
 
@@ -55,7 +55,7 @@ func (*slowMember) respond(ctx context.Context) error {
 	return ctx.Err()
 }
 
-func (b *slowMember) Greet(ctx context.Context, _ string) (protocol.Hello, error) {
+func (b *slowMember) Handshake(ctx context.Context, _ string) (protocol.Hello, error) {
 	return protocol.Hello{ID: "b", Boot: 1}, b.respond(ctx)
 }
 

@@ -39,7 +39,7 @@ type Known struct {
 
 const (
 	// Beyond maxGone departed members, the oldest are forgotten.
-	maxGone = known.Most
+	maxGone = known.MaxMembers
 
 	// A saved address older than maxKnownAge may belong to another node.
 	maxKnownAge = 7 * 24 * time.Hour

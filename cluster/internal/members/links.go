@@ -102,19 +102,19 @@ type links struct {
 	log     *slog.Logger
 
 	mu    sync.Mutex
-	byRun map[core.Run]*link // each has a goroutine in monitor; guarded by mu
+	byRun map[core.Incarnation]*link // each has a goroutine in monitor; guarded by mu
 }
 
 func (l *links) suspect(m *gossip.Member, hasDisconnected bool) {
-	run := runOf(m)
+	inc := runOf(m)
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	switch k := l.byRun[run]; {
+	switch k := l.byRun[inc]; {
 	case k != nil:
 		k.hasDisconnected = k.hasDisconnected || hasDisconnected
 	case l.probes.relayer == nil, m.Gateway && len(l.byRun) >= maxLinks:
-	case l.tasks.start(func(ctx context.Context) { l.monitor(ctx, run) }):
-		l.byRun[run] = &link{hasDisconnected: hasDisconnected}
+	case l.tasks.start(func(ctx context.Context) { l.monitor(ctx, inc) }):
+		l.byRun[inc] = &link{hasDisconnected: hasDisconnected}
 	}
 }
 
@@ -123,10 +123,10 @@ func (l *links) onResponse(m *gossip.Member) {
 }
 
 // update changes a monitored link, and returns its old and new states.
-func (l *links) update(run core.Run, change func(*link)) (was, is link) {
+func (l *links) update(inc core.Incarnation, change func(*link)) (was, is link) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if k := l.byRun[run]; k != nil {
+	if k := l.byRun[inc]; k != nil {
 		was = *k
 		change(k)
 		is = *k
@@ -135,8 +135,8 @@ func (l *links) update(run core.Run, change func(*link)) (was, is link) {
 }
 
 // state returns the link to run. It is zero if that is not monitored.
-func (l *links) state(run core.Run) link {
-	k, _ := l.update(run, func(*link) {})
+func (l *links) state(inc core.Incarnation) link {
+	k, _ := l.update(inc, func(*link) {})
 	return k
 }
 
@@ -144,22 +144,22 @@ func (l *links) relayOf(m *gossip.Member) protocol.Endpoint { return l.state(run
 
 func (l *links) isFailing(m *gossip.Member) bool { return l.state(runOf(m)).last != foundDirect }
 
-// monitor probes run, one incarnation of a member, until the direct link works, or run is not a
+// monitor probes inc, one incarnation of a member, until the direct link works, or inc is not a
 // member any more.
-func (l *links) monitor(ctx context.Context, run core.Run) {
-	defer l.remove(run)
-	k, needsProbe := l.awaitSilence(ctx, run)
+func (l *links) monitor(ctx context.Context, inc core.Incarnation) {
+	defer l.remove(inc)
+	k, needsProbe := l.awaitSilence(ctx, inc)
 	if !needsProbe {
 		return
 	}
-	for m := l.probes.byRun(run); m != nil && ctx.Err() == nil; m = l.probes.byRun(run) {
+	for m := l.probes.byRun(inc); m != nil && ctx.Err() == nil; m = l.probes.byRun(inc) {
 		began := time.Now()
 		f, via, cause := l.probeRound(ctx, m, k.via)
-		if ctx.Err() != nil || l.probes.byRun(run) == nil {
+		if ctx.Err() != nil || l.probes.byRun(inc) == nil {
 			return
 		}
 		var was link
-		was, k = l.update(run, func(k *link) { k.record(f, via, began, time.Now()) })
+		was, k = l.update(inc, func(k *link) { k.record(f, via, began, time.Now()) })
 		l.apply(m, was, k, cause)
 		clock.Pause(ctx, l.interval(m, k)-time.Since(began))
 		if f == foundDirect {
@@ -170,25 +170,25 @@ func (l *links) monitor(ctx context.Context, run core.Run) {
 
 // awaitSilence returns false if the member responds before a probe is due. Busy members are not
 // probed: up to three handshakes from every node could cost them their quorum.
-func (l *links) awaitSilence(ctx context.Context, run core.Run) (k link, needsProbe bool) {
+func (l *links) awaitSilence(ctx context.Context, inc core.Incarnation) (k link, needsProbe bool) {
 	for delay := timing.LinkDelay; clock.Pause(ctx, delay); delay = suspectPause {
-		k = l.state(run)
+		k = l.state(inc)
 		switch {
 		case k.hasDisconnected:
 			return k, true
 		case k.hasResponded:
 			return k, false
-		case !l.isSlow(run.ID):
+		case !l.isSlow(inc.ID):
 			return k, true
 		}
 	}
 	return k, false
 }
 
-func (l *links) remove(run core.Run) {
+func (l *links) remove(inc core.Incarnation) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	delete(l.byRun, run)
+	delete(l.byRun, inc)
 }
 
 func (l *links) interval(m *gossip.Member, k link) time.Duration {
@@ -250,7 +250,7 @@ func (l *links) probeRound(ctx context.Context, m *gossip.Member, via protocol.E
 		clock.Pause(pending, directGrace/2)
 		isRestored = l.probeAgain(pending, m)
 	} else {
-		clock.Pause(pending, max(directGrace, GreetWait-time.Since(began)))
+		clock.Pause(pending, max(directGrace, HandshakeWait-time.Since(began)))
 	}
 	cancel()
 	direct.Wait()
@@ -295,9 +295,9 @@ func (l *links) probeIndirectly(ctx context.Context, m *gossip.Member, via proto
 func (l *links) unreachable() (ids []ring.Member) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	for run, k := range l.byRun {
-		if m := l.probes.byRun(run); k.isBroken && m != nil && !m.Gateway {
-			ids = append(ids, run.ID)
+	for inc, k := range l.byRun {
+		if m := l.probes.byRun(inc); k.isBroken && m != nil && !m.Gateway {
+			ids = append(ids, inc.ID)
 		}
 	}
 	slices.Sort(ids)
@@ -306,13 +306,13 @@ func (l *links) unreachable() (ids []ring.Member) {
 
 // exclude returns the members that were isolated while they had stepped down (given up their
 // partitions), and that no route has reached since.
-func (l *links) exclude(steppedDown ring.Member) Runs {
+func (l *links) exclude(steppedDown ring.Member) Incarnations {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	all := Runs{}
-	for run, k := range l.byRun {
-		if k.isExcluded = k.isExcluded || run.ID == steppedDown && k.isIsolated(); k.isExcluded {
-			all[run] = struct{}{}
+	all := Incarnations{}
+	for inc, k := range l.byRun {
+		if k.isExcluded = k.isExcluded || inc.ID == steppedDown && k.isIsolated(); k.isExcluded {
+			all[inc] = struct{}{}
 		}
 	}
 	return all

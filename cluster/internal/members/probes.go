@@ -18,14 +18,14 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// GreetWait is how long a node may take to respond at its peer port.
-const GreetWait = time.Second
+// HandshakeWait is how long a node may take to respond at its peer port.
+const HandshakeWait = time.Second
 
 // probes reach a member in three ways: at its gossip port, at its peer port, and at its peer port through a relay.
 type probes struct {
 	self      ring.Member
 	gossip    Prober
-	greeter   Greeter
+	greeter   Handshaker
 	relayer   protocol.Relayer // nil if the transport cannot relay
 	isFailing func(*gossip.Member) bool
 	members   atomic.Pointer[[]gossip.Member] // the last Assessment.Members
@@ -49,8 +49,8 @@ func (p *probes) byID(id ring.Member) *gossip.Member {
 	return nil
 }
 
-func (p *probes) byRun(run core.Run) *gossip.Member {
-	if m := p.byID(run.ID); m != nil && m.Boot == run.Boot {
+func (p *probes) byRun(inc core.Incarnation) *gossip.Member {
+	if m := p.byID(inc.ID); m != nil && m.Boot == inc.Boot {
 		return m
 	}
 	return nil
@@ -71,12 +71,12 @@ func (p *probes) scale(interval time.Duration) time.Duration {
 // handshake probes m's peer port. isClosed means that it refuses, hangs up, or belongs to another
 // process. A timeout sets neither result.
 func (p *probes) handshake(ctx context.Context, m *gossip.Member, via protocol.Endpoint) (responds, isClosed bool) {
-	ctx, cancel := context.WithTimeout(ctx, GreetWait)
+	ctx, cancel := context.WithTimeout(ctx, HandshakeWait)
 	defer cancel()
 	var h protocol.Hello
 	var err error
 	if via.ID == "" {
-		h, err = p.greeter.Greet(ctx, m.Peer)
+		h, err = p.greeter.Handshake(ctx, m.Peer)
 	} else {
 		h, err = p.relayer.Probe(ctx, endpointOf(m), via)
 	}

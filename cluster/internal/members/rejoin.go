@@ -76,13 +76,13 @@ func (j *Joiner) SaveKnown(ctx context.Context) error {
 }
 
 // joinKnown tries to join through a previously known member. Silent hosts delay it by up to
-// GreetWait. Errors wrap gossip.ErrIDTaken.
+// HandshakeWait. Errors wrap gossip.ErrIDTaken.
 func (j *Joiner) joinKnown(ctx context.Context, g Gossip) (bool, error) {
 	members := j.known.all()
 	if len(members) == 0 {
 		return false, nil
 	}
-	greeting, cancel := context.WithTimeout(ctx, GreetWait)
+	greeting, cancel := context.WithTimeout(ctx, HandshakeWait)
 	var tasks sync.WaitGroup
 	defer tasks.Wait()
 	defer cancel()
@@ -116,7 +116,7 @@ func (j *Joiner) joinKnown(ctx context.Context, g Gossip) (bool, error) {
 
 // identify reports whether the node at m's address is m, possibly restarted.
 func (j *Joiner) identify(ctx context.Context, m *Known) (boot uint64, ok bool) {
-	h, err := j.config.Transport.Greet(ctx, m.Peer)
+	h, err := j.config.Transport.Handshake(ctx, m.Peer)
 	return h.Boot, err == nil && h.ID == m.ID && h.Label == j.config.Label
 }
 
@@ -145,7 +145,7 @@ func (j *Joiner) Rejoin(ctx context.Context, g Gossip) error {
 
 // joinRestarted joins m if it was started again, or is reachable again.
 func (j *Joiner) joinRestarted(ctx context.Context, g Gossip, m *Known) {
-	greeting, cancel := context.WithTimeout(ctx, GreetWait)
+	greeting, cancel := context.WithTimeout(ctx, HandshakeWait)
 	defer cancel()
 	boot, ok := j.identify(greeting, m)
 	if !ok && greeting.Err() == nil {
@@ -157,7 +157,7 @@ func (j *Joiner) joinRestarted(ctx context.Context, g Gossip, m *Known) {
 		}
 	}
 	if boot == m.Boot {
-		if !m.isDraining && time.Since(m.Since) > GreetWait { // an exiting process may still respond
+		if !m.isDraining && time.Since(m.Since) > HandshakeWait { // an exiting process may still respond
 			_ = g.Meet(ctx, m.Gossip) // the next probe retries
 		}
 		return
@@ -169,12 +169,12 @@ func (j *Joiner) joinRestarted(ctx context.Context, g Gossip, m *Known) {
 	j.log.Info("found a restarted member", "peer", m.ID)
 }
 
-// identifySlow is identify for a node that needs more than GreetWait to respond. It gives up early unless
+// identifySlow is identify for a node that needs more than HandshakeWait to respond. It gives up early unless
 // the gossip port accepts a connection, because a new attempt notices a healed network sooner.
 func identifySlow(ctx context.Context, g Gossip, m *Known) (boot uint64, ok bool) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	unaccepted := time.AfterFunc(GreetWait, cancel)
+	unaccepted := time.AfterFunc(HandshakeWait, cancel)
 	defer unaccepted.Stop()
 	id, boot, err := g.Identify(ctx, m.Gossip, func() { unaccepted.Stop() })
 	return boot, err == nil && id == m.ID

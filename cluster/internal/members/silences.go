@@ -31,7 +31,7 @@ type silences struct {
 	changed chan<- struct{}
 
 	mu    sync.Mutex
-	byRun map[core.Run]*silence // each has a goroutine in watch; guarded by mu
+	byRun map[core.Incarnation]*silence // each has a goroutine in watch; guarded by mu
 }
 
 // A silence is the state of a holder whose requests have failed recently.
@@ -43,15 +43,15 @@ type silence struct {
 
 // onError watches m, if it is a holder that gossip still lists.
 func (s *silences) onError(m *gossip.Member) {
-	run := runOf(m)
+	inc := runOf(m)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	switch e := s.byRun[run]; {
-	case m.Gateway || s.probes.byRun(run) == nil:
+	switch e := s.byRun[inc]; {
+	case m.Gateway || s.probes.byRun(inc) == nil:
 	case e != nil:
 		e.isOngoing = true
-	case s.tasks.start(func(ctx context.Context) { s.watch(ctx, run) }):
-		s.byRun[run] = &silence{isOngoing: true}
+	case s.tasks.start(func(ctx context.Context) { s.watch(ctx, inc) }):
+		s.byRun[inc] = &silence{isOngoing: true}
 	}
 }
 
@@ -70,11 +70,11 @@ func (s *silences) onResponse(m *gossip.Member) {
 //
 // A frozen process and an overloaded one both accept connections without responding. Only a holder
 // that responded promptly until it fell silent counts as frozen. The others are left to gossip.
-func (s *silences) watch(ctx context.Context, run core.Run) {
-	wasHeard := s.core.Hears(run.ID)
+func (s *silences) watch(ctx context.Context, inc core.Incarnation) {
+	wasHeard := s.core.IsResponsive(inc.ID)
 	for clock.Pause(ctx, s.probes.scale(suspectPause)) {
-		e, isOver := s.review(run)
-		switch m := s.probes.byRun(run); {
+		e, isOver := s.review(inc)
+		switch m := s.probes.byRun(inc); {
 		case isOver:
 			return
 		case m == nil || !e.isOngoing:
@@ -89,26 +89,26 @@ func (s *silences) watch(ctx context.Context, run core.Run) {
 }
 
 // review returns the state of run, and removes it once no request has failed for timing.MaxSilence.
-func (s *silences) review(run core.Run) (e silence, isOver bool) {
+func (s *silences) review(inc core.Incarnation) (e silence, isOver bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	e = *s.byRun[run]
+	e = *s.byRun[inc]
 	isOver = !e.isOngoing && time.Since(e.endedAt) > timing.MaxSilence
 	if isOver {
-		delete(s.byRun, run)
+		delete(s.byRun, inc)
 	}
 	return e, isOver
 }
 
 func (s *silences) mayRun(m *gossip.Member) bool {
-	return s.core.Hears(m.ID) || s.links.state(runOf(m)).last == foundRelay || s.links.isSlow(m.ID)
+	return s.core.IsResponsive(m.ID) || s.links.state(runOf(m)).last == foundRelay || s.links.isSlow(m.ID)
 }
 
 // hasRelay reports whether another holder responds and can relay. Otherwise the fault may be in this
 // node's own links, which only gossip's indirect probes can show.
 func (s *silences) hasRelay() bool {
 	return s.probes.relayer != nil && slices.ContainsFunc(s.probes.all(), func(m gossip.Member) bool {
-		return !m.Gateway && m.ID != s.probes.self && s.core.Hears(m.ID)
+		return !m.Gateway && m.ID != s.probes.self && s.core.IsResponsive(m.ID)
 	})
 }
 
@@ -118,7 +118,7 @@ func (s *silences) probe(ctx context.Context, m *gossip.Member, mayBeBusy bool) 
 	if s.probes.isHolder() {
 		heartbeat = timing.Fence / timing.HeartbeatsPerFence
 	}
-	deadline := time.Now().Add(timing.MaxSilence - heartbeat - timing.Fence) // see Core.Hears
+	deadline := time.Now().Add(timing.MaxSilence - heartbeat - timing.Fence) // see Core.IsResponsive
 	switch {
 	case s.respondsBy(ctx, m, deadline, mayBeBusy):
 		s.onResponse(m)
@@ -164,14 +164,14 @@ func (s *silences) exclude(m *gossip.Member) {
 
 // addTo adds the silent holders to excluded. It ends the silences of those that gossip has dropped or
 // that are excluded already, so that their return is not delayed.
-func (s *silences) addTo(excluded Runs) {
+func (s *silences) addTo(excluded Incarnations) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for run, e := range s.byRun {
-		if _, isOut := excluded[run]; isOut || s.probes.byRun(run) == nil {
+	for inc, e := range s.byRun {
+		if _, isOut := excluded[inc]; isOut || s.probes.byRun(inc) == nil {
 			e.isOngoing, e.isExcluded = false, false
 		} else if e.isExcluded {
-			excluded[run] = struct{}{}
+			excluded[inc] = struct{}{}
 		}
 	}
 }

@@ -52,7 +52,7 @@ func (s ViewSync) Run(ctx context.Context) error {
 func (s ViewSync) syncWith(ctx context.Context, id ring.Member) {
 	members := s.Gossip.Members()
 	if i := slices.IndexFunc(members, func(m gossip.Member) bool { return m.ID == id }); i >= 0 {
-		ctx, cancel := context.WithTimeout(ctx, GreetWait)
+		ctx, cancel := context.WithTimeout(ctx, HandshakeWait)
 		defer cancel()
 		_ = s.Gossip.Meet(ctx, members[i].Gossip) // repeated while the views differ
 	}

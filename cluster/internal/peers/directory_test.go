@@ -94,7 +94,7 @@ func TestConnectionsFollowProcesses(t *testing.T) {
 				m.LastOutageStart() != was.LastOutageStart() || m.LostIn() != was.LostIn() {
 				t.Fatalf("step %d: %s has lost its connection or health", step, m.ID)
 			}
-			d.RecordHealth(m, &protocol.Ask{Err: []error{nil, protocol.ErrPeerLost}[rng.IntN(2)]})
+			d.RecordHealth(m, &protocol.Request{Err: []error{nil, protocol.ErrPeerLost}[rng.IntN(2)]})
 		}
 		for _, c := range d.transport.conns {
 			if isUsed := slices.ContainsFunc(v.Members, func(m *Member) bool { return m.Conn == c }); isUsed != (c.closes == 0) || c.closes > 1 {
@@ -168,9 +168,9 @@ func TestClassifyFailures(t *testing.T) {
 			ifLost = NoResponse
 		}
 		for err, want := range map[error]Reply{
-			protocol.ErrPeerLost: ifLost, syscall.ECONNREFUSED: Gone, protocol.ErrAskInvalid: Malformed, context.DeadlineExceeded: NoResponse,
+			protocol.ErrPeerLost: ifLost, syscall.ECONNREFUSED: Gone, protocol.ErrInvalidRequest: Malformed, context.DeadlineExceeded: NoResponse,
 		} {
-			if got := d.Classify(m, &protocol.Ask{Err: fmt.Errorf("send: %w", err)}); got != want {
+			if got := d.Classify(m, &protocol.Request{Err: fmt.Errorf("send: %w", err)}); got != want {
 				t.Errorf("%s, %v: got %d, want %d", m.ID, err, got, want)
 			}
 		}
@@ -178,11 +178,11 @@ func TestClassifyFailures(t *testing.T) {
 }
 
 func TestClassifyResponses(t *testing.T) {
-	for want, answer := range map[Reply]protocol.Answer{
+	for want, resp := range map[Reply]protocol.Response{
 		Decided: {Status: protocol.Decided}, NotHolder: {Status: protocol.NotHolder}, Rejected: {Status: protocol.Invalid},
 	} {
-		if got := newTestDirectory(t).Classify(nil, &protocol.Ask{Answer: answer}); got != want {
-			t.Errorf("status %v: got %d, want %d", answer.Status, got, want)
+		if got := newTestDirectory(t).Classify(nil, &protocol.Request{Response: resp}); got != want {
+			t.Errorf("status %v: got %d, want %d", resp.Status, got, want)
 		}
 	}
 }
@@ -191,7 +191,7 @@ func TestClassifyResponses(t *testing.T) {
 func TestWhoCanTakeOver(t *testing.T) {
 	for _, role := range []string{"holder", "candidate", "gateway"} {
 		for _, stays := range []bool{false, true} {
-			b := gossip.Member{ID: "b", Gateway: role != "holder", Draining: !stays, Standing: gossip.Standing{Candidate: role == "candidate"}}
+			b := gossip.Member{ID: "b", Gateway: role != "holder", Draining: !stays, ElectionState: gossip.ElectionState{Candidate: role == "candidate"}}
 			v := newTestDirectory(t).update("", gossip.Member{ID: "a"}, b)
 			if v.HasCandidate() != (stays && role == "candidate") || v.HasOtherHolder() != (stays && role != "gateway") {
 				t.Errorf("%s (stays: %v): HasCandidate %v, HasOtherHolder %v", role, stays, v.HasCandidate(), v.HasOtherHolder())

@@ -7,10 +7,10 @@ import (
 	"github.com/noriahq/noria/cluster/protocol"
 )
 
-// A peer request (Ask) is late when its first timeouts have expired, but the transport still waits
+// A peer request is late when its first timeouts have expired, but the transport still waits
 // for the response.
 
-// IsSlow reports whether a late request used up slowWait (Ask.Most), which means that its peer
+// IsSlow reports whether a late request used up slowWait (Request.MaxWait), which means that its peer
 // showed signs of life. The margin allows for coarse clocks.
 func IsSlow(waited, slowWait time.Duration) bool { return waited >= slowWait-slowWait/8 }
 
@@ -27,23 +27,23 @@ func (m *Member) lag() time.Duration {
 	return 0
 }
 
-// AwaitLate reports whether a finished; otherwise the transport still owns it. Once a is late, it
+// AwaitLate reports whether req finished; otherwise the transport still owns it. Once req is late, it
 // calls onLate, then polls isWanted every timing.MaxReplicaPause. It gives up when that is false,
 // or the optional stop closes.
-func AwaitLate(stop <-chan struct{}, a *protocol.Ask, onLate func(), isWanted func() bool) bool {
+func AwaitLate(stop <-chan struct{}, req *protocol.Request, onLate func(), isWanted func() bool) bool {
 	select {
-	case <-a.Finished():
+	case <-req.Finished():
 		return true
 	case <-stop:
 		return false
-	case <-a.Overdue():
+	case <-req.Overdue():
 	}
-	if IsFinished(a) {
+	if IsFinished(req) {
 		return true
 	}
 	for onLate(); isWanted(); {
 		select {
-		case <-a.Finished():
+		case <-req.Finished():
 			return true
 		case <-stop:
 			return false

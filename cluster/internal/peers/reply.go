@@ -10,11 +10,11 @@ import (
 // A Reply is the outcome of a request to a holder.
 type Reply uint8
 
-// The first three outcomes are responses. The others set Ask.Err.
+// The first three outcomes are responses. The others set Request.Err.
 const (
 	Decided    Reply = iota // executed
 	NotHolder               // the member lacks a partition, and changed nothing
-	Rejected                // invalid: see protocol.AnswerError
+	Rejected                // invalid: see protocol.ResponseError
 	Malformed               // the transport rejected the request or its response, so a retry is useless
 	NoResponse              // possibly executed, unless Unsent; the member may still be the holder
 
@@ -23,27 +23,27 @@ const (
 	Gone
 )
 
-// Classify returns the outcome of the finished a, without side effects.
-func (d *Directory) Classify(m *Member, a *protocol.Ask) Reply {
+// Classify returns the outcome of the finished req, without side effects.
+func (d *Directory) Classify(m *Member, req *protocol.Request) Reply {
 	switch v := d.View(); {
-	case a.Err == nil && a.Answer.Status == protocol.Decided:
+	case req.Err == nil && req.Response.Status == protocol.Decided:
 		return Decided
-	case a.Err == nil && a.Answer.Status == protocol.NotHolder:
+	case req.Err == nil && req.Response.Status == protocol.NotHolder:
 		return NotHolder
-	case a.Err == nil:
+	case req.Err == nil:
 		return Rejected
-	case errors.Is(a.Err, protocol.ErrAskInvalid):
+	case errors.Is(req.Err, protocol.ErrInvalidRequest):
 		return Malformed
-	case errors.Is(a.Err, syscall.ECONNREFUSED), errors.Is(a.Err, protocol.ErrPeerLost) && v != nil && (m.Draining || v.Member(m.ID) != m):
+	case errors.Is(req.Err, syscall.ECONNREFUSED), errors.Is(req.Err, protocol.ErrPeerLost) && v != nil && (m.Draining || v.Member(m.ID) != m):
 		return Gone
 	}
 	return NoResponse
 }
 
-// RecordHealth records whether m responded to the finished a.
-func (d *Directory) RecordHealth(m *Member, a *protocol.Ask) {
-	if a.Err != nil {
-		d.OnError(m, a.Err)
+// RecordHealth records whether m responded to the finished req.
+func (d *Directory) RecordHealth(m *Member, req *protocol.Request) {
+	if req.Err != nil {
+		d.OnError(m, req.Err)
 	} else {
 		m.OnResponse()
 	}

@@ -51,9 +51,9 @@ func (s *Saver) Load(ctx context.Context) {
 			c.LoadDamage(false)
 		}
 		if skipped+len(s.config.Dir.Skipped()) > 0 {
-			c.LostSaved()
+			c.MarkSavedLost()
 		}
-		loaded, predatesVoters = c.Unsaved(), core.UpgradeOf(c).PredatesVoters()
+		loaded, predatesVoters = c.Unmerged(), core.UpgradeOf(c).PredatesVoters()
 	})
 	s.statusMu.Lock()
 	s.status.Loaded, s.status.PredatesVoters = loaded, predatesVoters

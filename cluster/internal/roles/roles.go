@@ -102,7 +102,7 @@ func free(members []gossip.Member) (candidates []gossip.Member) {
 		}
 	}
 	for _, m := range members {
-		if m.Candidate && !m.Draining && (len(named) == 0 || !named[m.RunID()]) {
+		if m.Candidate && !m.Draining && (len(named) == 0 || !named[m.IncarnationID()]) {
 			candidates = append(candidates, m)
 		}
 	}

@@ -30,7 +30,7 @@ func newMembers(holders, candidates int) (members []gossip.Member) {
 
 // promote makes m a holder at the given seat (ring position).
 func promote(m *gossip.Member, seat ring.Member) {
-	m.Gateway, m.Standing = false, gossip.Standing{Seat: seat}
+	m.Gateway, m.ElectionState = false, gossip.ElectionState{Seat: seat}
 }
 
 func idsOf(members []gossip.Member) (ids []ring.Member) {
@@ -130,7 +130,7 @@ func TestSuccessionInAnyOrder(t *testing.T) {
 			if seat, ok := Offered(members, *m); ok && m.Candidate {
 				promote(m, seat)
 			} else if next, ok := Successor(members, *m, 0); ok && i < leavers {
-				m.Retiring, m.Successor = true, next.RunID()
+				m.Retiring, m.Successor = true, next.IncarnationID()
 			}
 			if after := slices.Sorted(maps.Values(Seats(members))); !slices.Equal(before, after) || len(Selected(members, 0)) > 0 {
 				t.Fatalf("the seats are %q, and %v are selected", after, idsOf(Selected(members, 0)))

@@ -41,10 +41,10 @@ func seatOf(m gossip.Member) ring.Member { return cmp.Or(m.Seat, m.ID) }
 
 // spareSeat is unique to this process, because no ID has a line break.
 func spareSeat(m gossip.Member) ring.Member {
-	return ring.Member("\n" + strconv.FormatUint(m.RunID(), 36))
+	return ring.Member("\n" + strconv.FormatUint(m.IncarnationID(), 36))
 }
 
-// NewSeat returns Standing.Seat for a candidate (a gateway) that is being promoted to holder. ""
+// NewSeat returns ElectionState.Seat for a candidate (a gateway) that is being promoted to holder. ""
 // means its own ID.
 func NewSeat(members []gossip.Member, self gossip.Member) ring.Member {
 	if slices.ContainsFunc(members, func(m gossip.Member) bool { return m.Seat == self.ID }) {
@@ -55,7 +55,7 @@ func NewSeat(members []gossip.Member, self gossip.Member) ring.Member {
 
 // Offered returns the seat of a holder that names self as its successor, and whether there is one.
 func Offered(members []gossip.Member, self gossip.Member) (ring.Member, bool) {
-	run := self.RunID()
+	run := self.IncarnationID()
 	for _, m := range members {
 		if m.Successor == run && !m.Gateway {
 			return seatOf(m), true
@@ -70,7 +70,7 @@ func successorOf(members []gossip.Member, m gossip.Member) (gossip.Member, bool)
 		return gossip.Member{}, false
 	}
 	for _, o := range members {
-		if !o.Draining && (o.Candidate || !o.Gateway && seatOf(o) == seatOf(m)) && o.RunID() == m.Successor {
+		if !o.Draining && (o.Candidate || !o.Gateway && seatOf(o) == seatOf(m)) && o.IncarnationID() == m.Successor {
 			return o, true
 		}
 	}

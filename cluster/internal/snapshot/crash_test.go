@@ -249,7 +249,7 @@ func loadHolder(t *testing.T, dir *snapshot.Dir, syncAlways bool) *holder {
 		return must(store.NewStore(store.StoreConfig{Partitions: partitions, Epoch: n.began}))
 	}
 	n.core = must(core.New(core.Config{
-		Self: "a", Boot: boot, Partitions: partitions, Founder: true, Epoch: n.began, Journal: n.journal.Record,
+		Self: "a", Boot: boot, Partitions: partitions, MayBootstrap: true, Epoch: n.began, Journal: n.journal.Record,
 		Store: newStore(), Replicas: newStore(), Saved: newStore(), NewSaved: newStore,
 	}))
 	n.voters, _ = persist.OpenVoterFile(dir, log)

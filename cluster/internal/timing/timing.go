@@ -10,7 +10,7 @@ import (
 
 // Defaults, documented in the Config of the named packages.
 const (
-	Heartbeat        = 100 * time.Millisecond  // core: Beat; the interval while membership changes
+	Heartbeat        = 100 * time.Millisecond  // core: Heartbeat; the interval while membership changes
 	GatewayHeartbeat = time.Second             // core: Call
 	Fence            = 1250 * time.Millisecond // core and cluster; how long a node decides without hearing a quorum
 	PeerWait         = 50 * time.Millisecond   // cluster; how long a check waits for a silent holder
@@ -88,10 +88,10 @@ const (
 	DeferAfter = 15 * time.Millisecond
 
 	// ChargeTick is how often nodes report what bucket.Share admitted. After a stall, a holder
-	// expects such charges for DoubtFor.
+	// expects such charges for UnreconciledFor.
 	// A share is the fraction of a limit that a node may admit without the holder.
-	ChargeTick = 50 * time.Millisecond
-	DoubtFor   = 400 * time.Millisecond
+	ChargeTick      = 50 * time.Millisecond
+	UnreconciledFor = 400 * time.Millisecond
 
 	// MinLostRetry is the RetryAfter of a request whose holder timed out, and the minimum during an
 	// outage. The maximum is share.MaxRetry.

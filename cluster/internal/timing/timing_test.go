@@ -40,9 +40,9 @@ func TestInequalities(t *testing.T) {
 		{LinkDelay, MaxLinkDelay, "a slow member is probed sooner than a fast one"},
 		{MaxLinkDelay + Fence, HolderWait, "checks are rejected before a slow member's broken link gets a relay"},
 		{max(PeerWait, HeirWait), MoveWait, "checks wait longer for a lost holder than for a slow one"},
-		// Nodes report what their shares admitted every ChargeTick. DoubtFor is how long a holder
+		// Nodes report what their shares admitted every ChargeTick. UnreconciledFor is how long a holder
 		// expects those reports after a stall.
-		{ChargeTick + PeerWait, DoubtFor, "a holder decides after a pause without the charges of shares"},
+		{ChargeTick + PeerWait, UnreconciledFor, "a holder decides after a pause without the charges of shares"},
 		{Lease + Lease/8, Fence - steadyHeartbeat - Tick, "a holder cannot lend between two heartbeats"},
 		{max(Lease, MaxDenialTTL), time.Second, "a response has not been true within the last second"},
 		// A node caches a denial for up to MaxDenialTTL; holders assume up to MaxDenial.

@@ -28,7 +28,7 @@ func convergence(processes []*process, wanted int) []Verb {
 		return !s.Ready || s.Joining || s.Wanted > 0 || len(s.Members) != len(all) || s.SteppedDown != "" ||
 			s.Role == cluster.RoleHolder && s.Holders < holders || s.State != nil && s.State.Unmerged > 0
 	}
-	lacksReplica := func(p *process) bool { return holders > 1 && p.node.Stats().Partitions.Exposed > 0 }
+	lacksReplica := func(p *process) bool { return holders > 1 && p.node.Stats().Partitions.Unreplicated > 0 }
 	switch {
 	case held != partitions:
 		return nil
@@ -47,7 +47,7 @@ func describe(processes []*process) string {
 		s := p.node.Status()
 		fmt.Fprintf(&b, "\n\t%s: %s ready=%t joining=%t outage=%v ring=%.4s members=%d voters=%d missing=%v held=%d wanted=%d unreplicated=%d %q",
 			p.name, s.Role, s.Ready, s.Joining, s.Outage, s.Epoch, len(s.Members), s.Holders, s.Missing, s.Partitions, s.Wanted,
-			p.node.Stats().Partitions.Exposed, s.Warnings)
+			p.node.Stats().Partitions.Unreplicated, s.Warnings)
 	}
 	return b.String()
 }

@@ -89,10 +89,10 @@ func (r *runner) sampleHolder(p *process) {
 	if !isDeciding {
 		return
 	}
-	if view := p.inspector.ViewHash(); view != p.view || p.assigned == nil { // Where is slow
+	if view := p.inspector.ViewHash(); view != p.view || p.assigned == nil { // Locate is slow
 		p.view, p.assigned = view, nil
 		for _, s := range r.samples {
-			place, _ := p.node.Where(s.key) // zero before the node has joined
+			place, _ := p.node.Locate(s.key) // zero before the node has joined
 			p.assigned = append(p.assigned, r.history.setOf(string(place.Target))|r.history.setOf(string(place.Heir)))
 		}
 	}

@@ -52,8 +52,8 @@ func (v *clusterQuery) notef(format string, args ...any) {
 }
 
 // lookup returns the results of members that respond, and notes the others.
-func (v *clusterQuery) lookup(ctx context.Context, lookupFor func(ring.Member) *cluster.Lookup) ([]cluster.Findings, error) {
-	all, err := v.node.Look(ctx, func(m ring.Member) *cluster.Lookup {
+func (v *clusterQuery) lookup(ctx context.Context, lookupFor func(ring.Member) *cluster.Lookup) ([]cluster.LookupResult, error) {
+	all, err := v.node.Lookup(ctx, func(m ring.Member) *cluster.Lookup {
 		if v.failed[m] {
 			return nil
 		}
@@ -62,7 +62,7 @@ func (v *clusterQuery) lookup(ctx context.Context, lookupFor func(ring.Member) *
 	if err != nil {
 		return nil, err
 	}
-	return slices.DeleteFunc(all, func(f cluster.Findings) bool {
+	return slices.DeleteFunc(all, func(f cluster.LookupResult) bool {
 		if f.Err != nil {
 			v.failed[f.Node] = true
 			v.notef("buckets, callers and rejections from member %s are missing: %v", f.Node, f.Err)
@@ -71,7 +71,7 @@ func (v *clusterQuery) lookup(ctx context.Context, lookupFor func(ring.Member) *
 	}), ctx.Err()
 }
 
-func (v *clusterQuery) lookupAll(ctx context.Context, l cluster.Lookup) ([]cluster.Findings, error) {
+func (v *clusterQuery) lookupAll(ctx context.Context, l cluster.Lookup) ([]cluster.LookupResult, error) {
 	return v.lookup(ctx, func(ring.Member) *cluster.Lookup { return &l })
 }
 
@@ -135,13 +135,13 @@ type scanResult struct {
 	rejections []telemetry.Refusal
 }
 
-// scan returns up to l.Most buckets per selection, and the rejections that l selects.
+// scan returns up to l.MaxKeys buckets per selection, and the rejections that l selects.
 func (v *clusterQuery) scan(ctx context.Context, selections []selection, l cluster.Lookup) (scanResult, error) {
 	var indexes []int
 	l.Patterns, indexes = patternsOf(selections)
 	var (
 		searched coverage
-		all      []cluster.Findings
+		all      []cluster.LookupResult
 	)
 	found := scanMatches{byPattern: make([]store.Matches, len(l.Patterns)), holders: map[string]ring.Member{}}
 	for attempts, isDue := 1, true; isDue; attempts++ {
@@ -169,7 +169,7 @@ func (v *clusterQuery) scan(ctx context.Context, selections []selection, l clust
 		h.rejections = append(h.rejections, f.Refusals...)
 	}
 	for i, s := range selections {
-		h.addRows(s, &found.byPattern[indexes[i]], l.Most, found.holders)
+		h.addRows(s, &found.byPattern[indexes[i]], l.MaxKeys, found.holders)
 	}
 	return h, nil
 }
@@ -181,7 +181,7 @@ type scanMatches struct {
 }
 
 // add merges the findings of one scan.
-func (s *scanMatches) add(all []cluster.Findings) {
+func (s *scanMatches) add(all []cluster.LookupResult) {
 	for i := range s.byPattern {
 		m, omitted := &s.byPattern[i], 0
 		for _, f := range all {
@@ -215,7 +215,7 @@ func (h *scanResult) addRows(s selection, m *store.Matches, most int, holders ma
 // allRows returns all buckets of s. The error wraps cluster.ErrNotReady if a partition
 // could not be searched, and ErrRequest if there are more than maxReset.
 func (v *clusterQuery) allRows(ctx context.Context, s selection) ([]row, error) {
-	h, err := v.scan(ctx, []selection{s}, cluster.Lookup{Most: maxReset})
+	h, err := v.scan(ctx, []selection{s}, cluster.Lookup{MaxKeys: maxReset})
 	switch {
 	case err != nil:
 		return nil, err

@@ -40,7 +40,7 @@ func (s *Service) Orphans(ctx context.Context, before *policy.Policy) (all []Orp
 			}
 		}
 		if hasQuota(r) || l.Unit == policy.USD {
-			h, err := v.scan(ctx, []selection{{rule: r}}, cluster.Lookup{Most: 1})
+			h, err := v.scan(ctx, []selection{{rule: r}}, cluster.Lookup{MaxKeys: 1})
 			o.Buckets, o.IsPartial = max(len(h.rows), h.truncated[l.Name]), err != nil || v.hasUnsearched
 		}
 		if o.Buckets+o.Overrides > 0 || o.IsPartial {

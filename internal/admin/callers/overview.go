@@ -111,7 +111,7 @@ func (n *nearestCache) find(ctx context.Context, v *clusterQuery, rules []rule) 
 		selections[i].rule = r
 	}
 	before := len(v.notes)
-	h, err := v.scan(ctx, selections, cluster.Lookup{Most: 2 * maxNearest})
+	h, err := v.scan(ctx, selections, cluster.Lookup{MaxKeys: 2 * maxNearest})
 	if err != nil {
 		return nil, err
 	}

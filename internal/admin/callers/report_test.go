@@ -21,7 +21,7 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// A report merges the buckets that each node lists (its Findings). Most is the page size. In send,
+// A report merges the buckets that each node lists (its LookupResult). Most is the page size. In send,
 // "hold" reserves the cost instead of spending it. Rows show spent+reserved.
 
 func reportOf(t *testing.T, s *callers.Service, q callers.ReportQuery) callers.Report {
@@ -123,11 +123,11 @@ func TestReportResolvesLongNames(t *testing.T) {
 // An editedNode modifies lookup results.
 type editedNode struct {
 	*cluster.Node
-	edit func([]cluster.Findings) []cluster.Findings
+	edit func([]cluster.LookupResult) []cluster.LookupResult
 }
 
-func (n *editedNode) Look(ctx context.Context, lookupFor func(ring.Member) *cluster.Lookup) ([]cluster.Findings, error) {
-	all, err := n.Node.Look(ctx, lookupFor)
+func (n *editedNode) Lookup(ctx context.Context, lookupFor func(ring.Member) *cluster.Lookup) ([]cluster.LookupResult, error) {
+	all, err := n.Node.Lookup(ctx, lookupFor)
 	if len(all) == 0 {
 		return all, err
 	}
@@ -151,21 +151,24 @@ func TestReportNeverHidesGaps(t *testing.T) {
 			t.Fatal(err)
 		}
 		scans := 0
-		for _, n.edit = range []func([]cluster.Findings) []cluster.Findings{
+		for _, n.edit = range []func([]cluster.LookupResult) []cluster.LookupResult{
 			// scanned at both holders
-			func(all []cluster.Findings) []cluster.Findings { return append(all, all[0]) },
-			func(all []cluster.Findings) []cluster.Findings { scans++; return slices.Delete(all, scans-1, scans) }, // at neither
-			func(all []cluster.Findings) []cluster.Findings {
-				return append(all, cluster.Findings{Node: "gateway", Err: protocol.ErrPeerLost})
+			func(all []cluster.LookupResult) []cluster.LookupResult { return append(all, all[0]) },
+			func(all []cluster.LookupResult) []cluster.LookupResult {
+				scans++
+				return slices.Delete(all, scans-1, scans)
+			}, // at neither
+			func(all []cluster.LookupResult) []cluster.LookupResult {
+				return append(all, cluster.LookupResult{Node: "gateway", Err: protocol.ErrPeerLost})
 			},
 		} {
 			wantAll(edited)
 		}
-		n.edit = func(all []cluster.Findings) []cluster.Findings { return all[1:] }
+		n.edit = func(all []cluster.LookupResult) []cluster.LookupResult { return all[1:] }
 		wantGap(t, reportOf(t, edited, q), "partitions were not listed")
-		n.edit = func(all []cluster.Findings) []cluster.Findings { all[0].Unknown = 1; return all }
+		n.edit = func(all []cluster.LookupResult) []cluster.LookupResult { all[0].Unknown = 1; return all }
 		wantGap(t, reportOf(t, edited, q), "spend is unknown")
-		n.edit = func(all []cluster.Findings) []cluster.Findings { all[0].TooMany = true; return all }
+		n.edit = func(all []cluster.LookupResult) []cluster.LookupResult { all[0].TooMany = true; return all }
 		if _, err := edited.Report(t.Context(), q); !strings.Contains(fmt.Sprint(err), "too many to list") {
 			t.Errorf("the error is %v, want one about the bound", err)
 		}

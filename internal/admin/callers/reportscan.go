@@ -26,7 +26,7 @@ type keyCollector struct {
 }
 
 // addKeys returns the keys in those partitions of f that were not yet covered.
-func (c *keyCollector) addKeys(f *cluster.Findings) (fresh []*reportRow) {
+func (c *keyCollector) addKeys(f *cluster.LookupResult) (fresh []*reportRow) {
 	seen := make(map[string]bool, len(f.Listed)) // a key that has both tokens and slots is listed twice
 	for i := range f.Listed {
 		if k := &f.Listed[i]; hasBit(f.Searched, k.Partition) && !hasBit(c.covered, k.Partition) && !seen[k.Key] {
@@ -59,13 +59,13 @@ func (r *reporter) collect(ctx context.Context, visit func([]batchRow) error) (k
 }
 
 // scanAll lists the partitions that c lacks, and returns the failed members' results.
-func (r *reporter) scanAll(ctx context.Context, c *keyCollector, visit func([]batchRow) error) (failures []cluster.Findings, _ error) {
+func (r *reporter) scanAll(ctx context.Context, c *keyCollector, visit func([]batchRow) error) (failures []cluster.LookupResult, _ error) {
 	isDone := map[ring.Member]bool{}
 	for batch, hasMore := minReportBatch, true; hasMore; {
 		l := cluster.Listing{Pattern: r.pattern(), Previous: r.query.Period == PeriodPrevious, Batch: batch, Skip: slices.Clone(c.covered)}
-		// Look has its own timeout. An abandoned listing would occupy its member's scan queue until
+		// Lookup has its own timeout. An abandoned listing would occupy its member's scan queue until
 		// it expires.
-		all, err := r.node.Look(context.WithoutCancel(ctx), func(m ring.Member) *cluster.Lookup {
+		all, err := r.node.Lookup(context.WithoutCancel(ctx), func(m ring.Member) *cluster.Lookup {
 			if isDone[m] {
 				return nil
 			}
@@ -93,7 +93,7 @@ func (r *reporter) scanAll(ctx context.Context, c *keyCollector, visit func([]ba
 	return failures, nil
 }
 
-func (r *reporter) visitFindings(c *keyCollector, f *cluster.Findings, visit func([]batchRow) error) error {
+func (r *reporter) visitFindings(c *keyCollector, f *cluster.LookupResult, visit func([]batchRow) error) error {
 	fresh := c.addKeys(f)
 	if f.TooMany || c.keys > cluster.MaxListed {
 		return fmt.Errorf("%w: limit %s has more than %d keys, too many to list; select some by a key part, with for",

@@ -82,7 +82,7 @@ func (v *clusterQuery) mayBeInUse(ctx context.Context, rules []rule, name, value
 			all = append(all, s)
 		}
 	}
-	l := cluster.Lookup{Most: maxBuckets}
+	l := cluster.Lookup{MaxKeys: maxBuckets}
 	l.RefusedAt, _ = patternsOf(all)
 	h, err := v.scan(ctx, all, l)
 	return err != nil || len(h.rows)+len(h.truncated)+len(recentRejections(h.rejections, all)) > 0

@@ -44,7 +44,7 @@ type coverage struct {
 
 func hasBit(bits []byte, p int) bool { return p >= 0 && p/8 < len(bits) && bits[p/8]&(1<<(p%8)) != 0 }
 
-func (c *coverage) add(f *cluster.Findings) {
+func (c *coverage) add(f *cluster.LookupResult) {
 	c.partitions = max(c.partitions, f.Partitions)
 	c.covered = append(c.covered, make([]byte, (c.partitions+7)/8-len(c.covered))...)
 	for i := range min(len(c.covered), len(f.Searched)) {
@@ -75,7 +75,7 @@ func (v *clusterQuery) checkCoverage(c *coverage) {
 }
 
 // checkUnknown sets v.hasUnknown and adds a note if spend was lost.
-func (v *clusterQuery) checkUnknown(all []cluster.Findings) {
+func (v *clusterQuery) checkUnknown(all []cluster.LookupResult) {
 	unknown, partitions := 0, 1
 	for _, f := range all {
 		unknown, partitions = unknown+f.Unknown, max(partitions, f.Partitions)

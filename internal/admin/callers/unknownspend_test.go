@@ -145,8 +145,8 @@ func TestSpendIsUnknownWhileHolderIsSilent(t *testing.T) {
 // A holder that stops between the scan and the reading of levels leaves an unknown row.
 func TestSpendIsUnknownIfHolderStopsAfterScan(t *testing.T) {
 	withOutageCluster(t, func(t *testing.T, f *usageCluster) {
-		n := &editedNode{Node: f.cluster.Node("b"), edit: func(all []cluster.Findings) []cluster.Findings {
-			return slices.DeleteFunc(all, func(f cluster.Findings) bool { return len(f.Levels) > 0 })
+		n := &editedNode{Node: f.cluster.Node("b"), edit: func(all []cluster.LookupResult) []cluster.LookupResult {
+			return slices.DeleteFunc(all, func(f cluster.LookupResult) bool { return len(f.Levels) > 0 })
 		}}
 		s, err := callers.New(callers.Config{Node: n, Rules: f.gatewayRules})
 		if err != nil {
@@ -223,13 +223,13 @@ func TestSpendStaysKnownDuringRollout(t *testing.T) {
 func TestUsageRetriesMissedPartitions(t *testing.T) {
 	withOutageCluster(t, func(t *testing.T, f *usageCluster) {
 		scans, readings := 0, 0
-		n := &editedNode{Node: f.cluster.Node("b"), edit: func(all []cluster.Findings) []cluster.Findings {
+		n := &editedNode{Node: f.cluster.Node("b"), edit: func(all []cluster.LookupResult) []cluster.LookupResult {
 			if len(all[0].Matches) > 0 { // no scan is complete
 				scans++
 				all[0].Node, all[1].Node = all[1].Node, all[0].Node // their keys move after the scan
 				return slices.Delete(all, scans%len(all), scans%len(all)+1)
 			}
-			if slices.ContainsFunc(all, func(f cluster.Findings) bool { return len(f.Levels) > 0 }) {
+			if slices.ContainsFunc(all, func(f cluster.LookupResult) bool { return len(f.Levels) > 0 }) {
 				if readings++; readings%3 == 1 {
 					return nil
 				}
@@ -253,7 +253,7 @@ func TestUsageRetriesMissedPartitions(t *testing.T) {
 func TestUnknownRowMarksTotal(t *testing.T) {
 	withUsageCluster(t, func(t *testing.T, f *usageCluster) {
 		f.send("User=kim Org=acme")
-		n := &editedNode{Node: f.cluster.Node("b"), edit: func(all []cluster.Findings) []cluster.Findings {
+		n := &editedNode{Node: f.cluster.Node("b"), edit: func(all []cluster.LookupResult) []cluster.LookupResult {
 			for _, found := range all {
 				for i := range found.Listed {
 					found.Listed[i].Level.Unknown = true

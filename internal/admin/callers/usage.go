@@ -235,7 +235,7 @@ func (s *Service) OwnUsage(ctx context.Context, c *policy.Caller, from netip.Add
 			own = append(own, alternatives)
 		}
 	}
-	h, err := v.scan(ctx, append(slices.Concat(own...), ifUsed...), cluster.Lookup{Most: maxBuckets, RefusedTo: []telemetry.Who{me.who}})
+	h, err := v.scan(ctx, append(slices.Concat(own...), ifUsed...), cluster.Lookup{MaxKeys: maxBuckets, RefusedTo: []telemetry.Who{me.who}})
 	if err != nil {
 		return Usage{}, err
 	}

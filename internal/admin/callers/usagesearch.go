@@ -84,7 +84,7 @@ func (n *usageSearch) search(ctx context.Context) (scanResult, error) {
 	for _, s := range n.scope {
 		named, applying = append(named, n.named(s)...), append(applying, slices.Concat(n.applying(s.rule)...)...)
 	}
-	l := cluster.Lookup{Most: maxBuckets}
+	l := cluster.Lookup{MaxKeys: maxBuckets}
 	l.RefusedAt, _ = patternsOf(named)
 	for _, s := range n.subjects {
 		l.RefusedTo = append(l.RefusedTo, s.who)

@@ -96,7 +96,7 @@ func (h handler) ring(keys []string) (RingAnswer, error) {
 		if k == "" || len(k) > bucket.MaxKey {
 			return RingAnswer{}, fmt.Errorf("%w: key has %d bytes, expected 1 to %d", bucket.ErrKey, len(k), bucket.MaxKey)
 		}
-		at, err := h.node.Where(k)
+		at, err := h.node.Locate(k)
 		if err != nil {
 			return RingAnswer{}, err
 		}

@@ -25,9 +25,9 @@ import (
 type Node interface {
 	Status() cluster.Status
 	Targets() (members []ring.Member, targets []uint16)
-	Reports(ctx context.Context, q func(ring.Member) cluster.Question) ([]cluster.Report, error)
+	Reports(ctx context.Context, q func(ring.Member) cluster.ReportQuery) ([]cluster.Report, error)
 	Follow(back int) *cluster.Follower
-	Where(key string) (cluster.Place, error)
+	Locate(key string) (cluster.Place, error)
 	Levels(ctx context.Context, keys []store.Match) (map[string]store.Level, error)
 	Check(ctx context.Context, req bucket.Request) (bucket.Decision, error)
 }

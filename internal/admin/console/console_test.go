@@ -57,7 +57,7 @@ func (f *fakeNode) Status() cluster.Status {
 
 func (f *fakeNode) Targets() ([]ring.Member, []uint16) { return []ring.Member{"a", "b"}, f.targets }
 
-func (f *fakeNode) Reports(_ context.Context, q func(ring.Member) cluster.Question) ([]cluster.Report, error) {
+func (f *fakeNode) Reports(_ context.Context, q func(ring.Member) cluster.ReportQuery) ([]cluster.Report, error) {
 	reports := f.reports(f.polls.Add(1))
 	for i := range reports {
 		if query := q(reports[i].Node); query.Boot == reports[i].Boot { // already delivered
@@ -67,7 +67,7 @@ func (f *fakeNode) Reports(_ context.Context, q func(ring.Member) cluster.Questi
 	return reports, nil
 }
 
-func (f *fakeNode) Where(string) (cluster.Place, error) {
+func (f *fakeNode) Locate(string) (cluster.Place, error) {
 	return cluster.Place{Partition: 3, Target: "a", Holder: "a", Heir: "b", Term: 1}, nil
 }
 
@@ -80,7 +80,7 @@ func twoMembers(round int64) []cluster.Report {
 	past := uint64(time.Since(time.Date(2000, 1, 1, 0, 0, 0, 0, time.UTC)).Milliseconds()) // since the synctest epoch
 	a := cluster.Report{
 		Node: "a", Boot: 1, Version: "v1", Role: cluster.RoleHolder, Ready: true, Deciding: true, Partitions: 4, Holds: []byte{0b00001111},
-		Decisions: cluster.Decisions{Here: cluster.Count{Allowed: past * 75 / 1000, Denied: past * 25 / 1000}},
+		Decisions: cluster.Decisions{Local: cluster.Count{Allowed: past * 75 / 1000, Denied: past * 25 / 1000}},
 		Hot:       []cluster.HotKey{{Key: "user:1", Rate: 3}, {Key: "user:2", Rate: 9}},
 		Events: []cluster.Event{
 			{Seq: 1, Kind: cluster.EventJoined, Member: "b", Members: 2, At: time.Now()},

@@ -205,8 +205,8 @@ func (h *hub) poll(ctx context.Context) (busy bool) {
 	return s.Moving > 0 || len(s.Moves) > 0
 }
 
-func (h *hub) reportRequestFor(id ring.Member) cluster.Question {
-	q := cluster.Question{Hot: hotShown, Holds: true, Events: true, Schedulers: true}
+func (h *hub) reportRequestFor(id ring.Member) cluster.ReportQuery {
+	q := cluster.ReportQuery{Hot: hotShown, Holds: true, Events: true, Schedulers: true}
 	if m := h.seen[id]; m != nil {
 		q.Boot, q.After = m.boot, m.after
 	}

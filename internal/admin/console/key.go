@@ -108,15 +108,15 @@ func (c *Console) serveKey(w http.ResponseWriter, r *http.Request) {
 	if !readRequest(w, r, &q) {
 		return
 	}
-	place, err := c.config.Node.Where(q.Key)
+	place, err := c.config.Node.Locate(q.Key)
 	if err != nil {
 		writeError(w, r, err)
 		return
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), checkTimeout)
 	defer cancel()
-	reports, err := c.config.Node.Reports(ctx, func(id ring.Member) cluster.Question {
-		return cluster.Question{Key: q.Key, Seen: q.Seen[id]}
+	reports, err := c.config.Node.Reports(ctx, func(id ring.Member) cluster.ReportQuery {
+		return cluster.ReportQuery{Key: q.Key, Seen: q.Seen[id]}
 	})
 	if err != nil {
 		writeError(w, r, err)

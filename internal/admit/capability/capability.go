@@ -25,7 +25,7 @@ type Limiter interface {
 	Reset(ctx context.Context, key string) error
 	Block(ctx context.Context, r bucket.Request, d time.Duration) error
 	Lend(ctx context.Context, borrower string, r lease.Renewal) (lease.Loan, error)
-	Look(ctx context.Context, lookupFor func(ring.Member) *cluster.Lookup) ([]cluster.Findings, error)
+	Lookup(ctx context.Context, lookupFor func(ring.Member) *cluster.Lookup) ([]cluster.LookupResult, error)
 	Status() cluster.Status
 }
 

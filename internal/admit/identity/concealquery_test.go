@@ -14,7 +14,7 @@ import (
 )
 
 // Conceal and ConcealQuery strip the gateway's API keys from a request before it is forwarded.
-// Doubts returns configuration warnings.
+// Warnings returns configuration warnings.
 
 func TestConcealStripsRepeatedKeys(t *testing.T) {
 	const key = "sk-live-4f9a+8b7c.2d1e"
@@ -84,7 +84,7 @@ func TestKeyFileForms(t *testing.T) {
 		f := newFinder(t, identity.Config{
 			Identities: policy.Identities{Keys: &policy.Keys{File: writeTempFile(t, "keys.yaml", []byte(text))}},
 		})
-		if got := strings.Join(f.Doubts(), "\n"); strings.Contains(got, "keys.yaml has no entries") != blank {
+		if got := strings.Join(f.Warnings(), "\n"); strings.Contains(got, "keys.yaml has no entries") != blank {
 			t.Errorf("%q: the warnings are %q, want one of a blank file: %t", text, got, blank)
 		}
 		if got, want := authenticates(t, f, "secret"), strings.Contains(text, "kim"); got != want {

@@ -59,7 +59,7 @@ func TestLedgerKeyWithoutFile(t *testing.T) {
 			t.Errorf("by key and by ID: %v (-want +got):\n%s", err, diff)
 		}
 	}
-	if warnings := f.Doubts(); len(warnings) > 0 {
+	if warnings := f.Warnings(); len(warnings) > 0 {
 		t.Errorf("warnings: %q", warnings)
 	}
 }

@@ -15,7 +15,7 @@ import (
 	"github.com/noriahq/noria/internal/policy"
 )
 
-// These tests cover the JWT variations of real identity providers. Doubts returns configuration
+// These tests cover the JWT variations of real identity providers. Warnings returns configuration
 // warnings.
 
 func finderOf(t *testing.T, j policy.JWT, signers ...signer) *identity.Finder {
@@ -47,7 +47,7 @@ func TestUnusedJWKFieldsAreIgnored(t *testing.T) {
 	} {
 		s := newRSA("k").withFields(fields)
 		if f := finderOf(t, policy.JWT{}, s, newEd("other")); !authenticates(t, f, s.token(validClaims(), nil)) {
-			t.Errorf("%s: the token is rejected: %q", name, f.Doubts())
+			t.Errorf("%s: the token is rejected: %q", name, f.Warnings())
 		}
 	}
 }
@@ -119,8 +119,8 @@ func TestDroppedKeysAreLogged(t *testing.T) {
 				t.Errorf("%s is logged %d times, want once", want, got)
 			}
 		}
-		if l.count("level=WARN") != 6 || len(f.Doubts()) != 6 || l.count(b64([]byte("a short secret"))) > 0 {
-			t.Errorf("want 6 warnings without a secret, and the same from Doubts: %q\n%s", f.Doubts(), &l.text)
+		if l.count("level=WARN") != 6 || len(f.Warnings()) != 6 || l.count(b64([]byte("a short secret"))) > 0 {
+			t.Errorf("want 6 warnings without a secret, and the same from Doubts: %q\n%s", f.Warnings(), &l.text)
 		}
 	})
 }

@@ -13,9 +13,9 @@ import (
 // maxTiers caps reported unknown tiers, separately for the key file and for other callers.
 const maxTiers = 5
 
-// Doubts returns warnings about an empty key file, key file tiers that no limit names, and unusable
+// Warnings returns warnings about an empty key file, key file tiers that no limit names, and unusable
 // JWKS keys.
-func (f *Finder) Doubts() (all []string) {
+func (f *Finder) Warnings() (all []string) {
 	if f.keys != nil && f.keys.file != nil {
 		all = f.keyFileWarnings()
 	}

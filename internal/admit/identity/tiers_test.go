@@ -23,7 +23,7 @@ func tiered(tiers ...string) string {
 	return b.String()
 }
 
-// Doubts warns about the first few unknown tiers, with their first line and key count.
+// Warnings warns about the first few unknown tiers, with their first line and key count.
 func TestUnknownTierWarnings(t *testing.T) {
 	ids := policy.Identities{Tiers: []string{"pro", "free"}, OtherTiers: []string{"default"}}
 	for _, c := range []struct{ tiers, want []string }{
@@ -38,7 +38,7 @@ func TestUnknownTierWarnings(t *testing.T) {
 		},
 	} {
 		ids.Keys = &policy.Keys{File: writeTempFile(t, "keys.yaml", []byte(tiered(c.tiers...)))}
-		got := newFinder(t, identity.Config{Identities: ids}).Doubts()
+		got := newFinder(t, identity.Config{Identities: ids}).Warnings()
 		if diff := cmp.Diff(c.want, got,
 			cmp.Comparer(func(want, got string) bool { return strings.Contains(got, want) || strings.Contains(want, got) })); diff != "" {
 			t.Errorf("%q (-want +got):\n%s", c.tiers, diff)
@@ -125,7 +125,7 @@ func TestUnreachableTierWarning(t *testing.T) {
 		{keys + ", jwt: {jwks_url: 'http://127.0.0.1/', audience: api}", `identity.tier in ["pro", "gold"]`, ""},
 	} {
 		ids := identitiesOf(c.sources, fmt.Sprintf("a: {limit: 1/s, when: %q}, b: {tiers: {free: 1/s, default: 2/s}}", c.when))
-		if got := newFinder(t, identity.Config{Identities: ids}).Doubts(); len(got) != min(len(c.want), 1) ||
+		if got := newFinder(t, identity.Config{Identities: ids}).Warnings(); len(got) != min(len(c.want), 1) ||
 			!strings.Contains(strings.Join(got, ""), c.want) {
 			t.Errorf("%s: %q, want %q", c.when, got, c.want)
 		}

@@ -39,7 +39,7 @@ func (f *priceFile) run(ctx context.Context, logger *slog.Logger) {
 	}
 	logger = logger.With("file", "prices", "path", f.path)
 	logWarnings := func() {
-		for _, warning := range f.current.Load().Doubts() {
+		for _, warning := range f.current.Load().Warnings() {
 			logger.Warn("probable mistake in the price file", "what", warning)
 		}
 	}

@@ -213,7 +213,7 @@ func (pr *pricer) highestPrices(group string) (most money.Weights) {
 		case q.IsBatch():
 			w = price.Weights(0, batchTier)
 		default:
-			w = price.DearestIn(q.Prompt, money.Mode{Tier: q.ServiceTier, Speed: q.Speed, Region: q.Region})
+			w = price.MaxWeightsIn(q.Prompt, money.Mode{Tier: q.ServiceTier, Speed: q.Speed, Region: q.Region})
 		}
 		for k := range w {
 			most[k] = max(most[k], w[k])

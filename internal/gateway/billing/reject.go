@@ -146,7 +146,7 @@ func resetSentence(now time.Time, l bucket.Limit, wait time.Duration) string {
 func (mc *modelCall) levelAt(ctx context.Context, node string, r *bucket.Request) (level store.Level, ok bool) {
 	ctx, cancel := context.WithTimeout(ctx, levelTimeout)
 	defer cancel()
-	found, _ := mc.plugin.services.Limiter.Look(ctx, func(m ring.Member) *cluster.Lookup { // empty on error
+	found, _ := mc.plugin.services.Limiter.Lookup(ctx, func(m ring.Member) *cluster.Lookup { // empty on error
 		if string(m) != node {
 			return nil
 		}

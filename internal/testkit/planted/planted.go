@@ -76,14 +76,14 @@ func bugs() map[string][]edit {
 		"settled-twice": onImportReserved(`
 		for i := range all {
 			if r := &all[i]; r.Settled {
-				r.Settled, r.Least, r.Left = false, 1<<63-1, min(r.Left, 2e9)
+				r.Settled, r.MaxRefund, r.Left = false, 1<<63-1, min(r.Left, 2e9)
 			}
 		}`),
 		"slots-never-expire": onImportReserved("for i := range all { all[i].Left = bucket.MaxReserve }"),
 
 		// Replicas.
 		"no-replicas":           {{"replicate.go", "n.seq++\n\tmsg.Round = n.seq\n", "if BUG { return }\nOLD"}},
-		"replicas-not-repeated": {{"replicate.go", "n.Store.Retell(&pl.Changes[i])", "if !BUG { OLD }"}},
+		"replicas-not-repeated": {{"replicate.go", "n.Store.Requeue(&pl.Changes[i])", "if !BUG { OLD }"}},
 		"late-change-replaces":  {{replicaStore, "c.Replaces && ordered", "OLD || BUG"}},
 		"release-early":         {{"replicate.go", "q.replication.edit().onFillSent(n.seq, len(parcels))\n", "OLD if BUG { n.setHeir(m, p) }\n"}},
 		"former-heir-forgotten": {{"replicate.go", "m == nil || q.replication.get().formerHeir == nil", "OLD || BUG"}},
@@ -136,7 +136,7 @@ func bugs() map[string][]edit {
 		// Gateway promotion.
 		"gateway-answer-is-vote": {{"dispatch.go", "n.isPromoted", "OLD && !BUG"}},
 		"gateway-answers-beats":  {{"dispatch.go", "!n.isValid(msg) || n.Gateway", "OLD && !BUG"}},
-		"gateways-found-anew":    {{quorumDir + "agreement.go", "if s.set != nil", "OLD && !(BUG && m.Gateway)"}, {"dispatch.go", "n.reporter.onHeartbeat(", "if BUG { msg.Missed = nil }\nOLD"}},
+		"gateways-found-anew":    {{quorumDir + "agreement.go", "if s.set != nil", "OLD && !(BUG && m.Gateway)"}, {"dispatch.go", "n.reporter.onHeartbeat(", "if BUG { msg.MissingVoters = nil }\nOLD"}},
 		"stale-gateway-is-gone":  {{quorumTable, isForgotten, "OLD || BUG && m.Gateway"}},
 		"restart-ends-at-once":   {{quorumTable, "if m.counts && !m.isRetired", "OLD && BUG || m.counts && !m.isRetired"}},
 

@@ -81,9 +81,9 @@ func TestPauseReopensNoQuota(t *testing.T) {
 			distinctResponses(t, send, 0)
 		}
 		time.Sleep(time.Second)
-		pair := must(c.Node("a").Where("key"))
+		pair := must(c.Node("a").Locate("key"))
 		for i := 0; pair.Holder == "a" || pair.Heir == "a"; i++ {
-			pair = must(c.Node("a").Where(fmt.Sprint(i)))
+			pair = must(c.Node("a").Locate(fmt.Sprint(i)))
 		}
 		for _, name := range []string{string(pair.Holder), string(pair.Heir)} {
 			c.Freeze(name)

@@ -155,7 +155,7 @@ func (r *Rules) logReload(err error) {
 
 // warn logs the warnings of "noria config check" about p.
 func (r *Rules) warn(p *policy.Policy) {
-	for _, warning := range p.Doubts() {
+	for _, warning := range p.Warnings() {
 		r.log.Warn("risky setting in the policy", "err", warning)
 	}
 }

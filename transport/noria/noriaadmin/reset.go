@@ -139,7 +139,7 @@ func (s resetter) resetAny(ctx context.Context, c change, values []string) (resu
 func (s resetter) reset(ctx context.Context, key string, c change) (result changeResult, _ error) {
 	lookup, stop := context.WithTimeout(ctx, lookupWait)
 	defer stop()
-	reports, err := s.fleet.Node().Reports(lookup, func(ring.Member) cluster.Question { return cluster.Question{Key: key} })
+	reports, err := s.fleet.Node().Reports(lookup, func(ring.Member) cluster.ReportQuery { return cluster.ReportQuery{Key: key} })
 	if err != nil {
 		result.Warnings = []string{"the reset may apply only to this process: " + err.Error()}
 	}

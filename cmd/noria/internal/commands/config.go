@@ -81,7 +81,7 @@ reported only with --serve-flags.`,
 				Chmod: settings.ChmodCommand(settings.SecretFiles(&s, args[0]), false), Warnings: in.Warnings,
 			}
 			if in.Policy != nil {
-				data.Warnings = append(data.Warnings, in.Policy.Doubts()...)
+				data.Warnings = append(data.Warnings, in.Policy.Warnings()...)
 				data.Limits, data.Routes, data.Hash = len(in.Policy.Limits), len(in.Policy.Routes), fmt.Sprintf("%016x", in.Policy.Hash)
 			}
 			if err := out.Print(p.Stdout, data, data.text); err != nil || !failOnWarnings || len(data.Warnings) == 0 {

@@ -100,7 +100,7 @@ func (m *model) checkedText(name, autoTier string) (string, error) {
 		first, _, _ := strings.Cut(err.Error(), "\n")
 		return "", errors.New(cli.Printable(first))
 	}
-	if len(read.Doubts()) > 0 {
+	if len(read.Warnings()) > 0 {
 		return "", errors.New("its token prices are implausibly low, so the list may use another unit")
 	}
 	return text, nil

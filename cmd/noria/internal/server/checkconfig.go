@@ -167,7 +167,7 @@ func checkSettings(
 		if err != nil {
 			return s, settings.Contents{}, cli.Usagef("%s: %w", c.Path, err)
 		}
-		in.Warnings = slices.Concat(in.Warnings, callers.Doubts(), priceWarnings)
+		in.Warnings = slices.Concat(in.Warnings, callers.Warnings(), priceWarnings)
 	}
 	return s, in, nil
 }
@@ -179,7 +179,7 @@ func checkPrices(p *policy.Policy) (warnings []string, err error) {
 	}
 	err = watch.New(money.MaxFile, func(contents [][]byte) error {
 		prices, err := money.ParsePrices(p.Prices.Path(), contents[0])
-		warnings = append(prices.Doubts(), unpricedNames(p, prices)...)
+		warnings = append(prices.Warnings(), unpricedNames(p, prices)...)
 		return err
 	}, p.Prices.Path()).Read()
 	if err != nil {

@@ -26,7 +26,7 @@ func (s *Server) publishPolicy(now settings.Settings, p *policy.Policy) {
 	if p == nil {
 		return
 	}
-	for _, warning := range p.Doubts() {
+	for _, warning := range p.Warnings() {
 		s.log.Warn("probable mistake in the policy", "node", s.Settings.Name, "what", warning)
 	}
 	if unused := now.Gateway.UnusedProxy(p, os.Getenv); unused != "" {

@@ -75,8 +75,8 @@ func (g *Guard) CheckLeft(ctx context.Context, r bucket.Request) (bucket.Decisio
 // Charge implements metrics.Limiter. It always fails, because no client API overdraws a bucket.
 func (*Guard) Charge(context.Context, bucket.Request) error { return failure.ErrForbidden }
 
-// Look implements metrics.Limiter. It always fails, because a lookup lists the keys of other clients.
-func (*Guard) Look(context.Context, func(ring.Member) *cluster.Lookup) ([]cluster.Findings, error) {
+// Lookup implements metrics.Limiter. It always fails, because a lookup lists the keys of other clients.
+func (*Guard) Lookup(context.Context, func(ring.Member) *cluster.Lookup) ([]cluster.LookupResult, error) {
 	return nil, failure.ErrForbidden
 }
 

@@ -59,7 +59,7 @@ func TestOnlyOwnSettlementLowersSpend(t *testing.T) {
 		expect(errorOf(g.Check(ctx, bucket.Request{Key: key, Limit: bucket.MustParseLimit("quota 1 per month"), Cost: 1})), nil)
 		expect(errorOf(g.GiveBack(ctx, own)), failure.ErrForbidden)
 		expect(g.Charge(ctx, own), failure.ErrForbidden)
-		expect(errorOf(g.Look(ctx, nil)), failure.ErrForbidden)
+		expect(errorOf(g.Lookup(ctx, nil)), failure.ErrForbidden)
 		expect(errorOf(g.Lend(ctx, "b", lease.Renewal{Request: own})), cluster.ErrNotLent)
 		expect(g.Reset(ctx, key), failure.ErrForbidden)
 		expect(g.Block(ctx, budget, time.Hour), failure.ErrForbidden)

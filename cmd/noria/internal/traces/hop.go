@@ -16,14 +16,14 @@ import (
 
 // Hop returns the value for cluster.Config.Trace, or nil if tracing is off. Each forwarded request
 // gets a "forward check" span with both node names and the hop number.
-func (s *Sender) Hop() func(ctx context.Context, h cluster.Hop) func(protocol.AnswerStatus, error) {
+func (s *Sender) Hop() func(ctx context.Context, h cluster.Hop) func(protocol.ResponseStatus, error) {
 	if !s.spansOn() {
 		return nil
 	}
 	return s.hop
 }
 
-func (s *Sender) hop(ctx context.Context, h cluster.Hop) func(protocol.AnswerStatus, error) {
+func (s *Sender) hop(ctx context.Context, h cluster.Hop) func(protocol.ResponseStatus, error) {
 	if h.Op == protocol.OpLend {
 		return nil // it serves many requests, and runs in the background
 	}
@@ -43,7 +43,7 @@ func (s *Sender) hop(ctx context.Context, h cluster.Hop) func(protocol.AnswerSta
 		attribute.Int("noria.checks", h.Checks),
 		attribute.Int("noria.partition", int(h.Partition)),
 	)
-	return func(a protocol.AnswerStatus, err error) {
+	return func(a protocol.ResponseStatus, err error) {
 		if err != nil {
 			span.SetAttributes(attribute.String("error.type", errorType(err)))
 			span.SetStatus(codes.Error, errorType(err))

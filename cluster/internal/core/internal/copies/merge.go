@@ -10,7 +10,7 @@ import (
 // Contents are the buckets of a copy outside a store.
 type Contents struct {
 	States   []store.State
-	IDs      []store.Remembered
+	IDs      []store.ChargedID
 	Reserved []store.Reserved
 }
 
@@ -159,7 +159,7 @@ func (c *Contents) dropSucceeded(successor []store.State, dropsWindows bool) boo
 		return false
 	}
 	for _, r := range c.IDs {
-		if r.Gone {
+		if r.Refunded {
 			isSync[r.Key] = true
 		}
 	}
@@ -177,7 +177,7 @@ func (c *Contents) dropKeys(isDropped map[string]bool, selects func(*store.State
 		}
 	}
 	c.States = slices.DeleteFunc(states, func(st store.State) bool { return isDropped[st.Key] && !st.HasHistory() })
-	c.IDs = slices.DeleteFunc(slices.Clone(c.IDs), func(r store.Remembered) bool { return isDropped[r.Key] })
+	c.IDs = slices.DeleteFunc(slices.Clone(c.IDs), func(r store.ChargedID) bool { return isDropped[r.Key] })
 	c.Reserved = slices.DeleteFunc(slices.Clone(c.Reserved), func(r store.Reserved) bool { return isDropped[r.Key] })
 	return len(isDropped) > 0
 }

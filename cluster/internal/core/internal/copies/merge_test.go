@@ -60,7 +60,7 @@ func keys(s *Stored[uint64]) string {
 		}
 	}
 	for _, r := range c.IDs {
-		if !r.Gone {
+		if !r.Refunded {
 			all = append(all, "ID "+r.ID)
 		}
 	}
@@ -197,10 +197,10 @@ func TestColdCopyKeepsFullBuckets(t *testing.T) {
 	fenced.WasFenced = true
 	for _, other := range []testCopy{{}, cold(replica(era2+1, 5, 9), version{})} {
 		s := newStore(t, 1).as(testCopy{})
-		syncKey := store.Remembered{Key: "sync", ID: "\x02", Gone: true} // so that the successor's merge rewrites the store
+		syncKey := store.ChargedID{Key: "sync", ID: "\x02", Refunded: true} // so that the successor's merge rewrites the store
 		s.Merge(now, &fenced, Contents{States: []store.State{{Key: r.Key, Limit: r.Limit}}}, floor{}, nil)
 		s.Store.Freeze(0)
-		if err := s.Store.ImportIDs(now, 0, []store.Remembered{syncKey}); err != nil {
+		if err := s.Store.ImportIDs(now, 0, []store.ChargedID{syncKey}); err != nil {
 			t.Fatal(err)
 		}
 		if other.Exists() {
@@ -216,7 +216,7 @@ func TestColdCopyKeepsFullBuckets(t *testing.T) {
 
 func TestDroppedKeyKeepsItsBan(t *testing.T) {
 	ban := store.State{Key: "k", Limit: bucket.Limit{Burst: 5}, Penalty: store.Penalty{BannedFor: time.Hour}}
-	c := Contents{States: []store.State{ban}, IDs: []store.Remembered{{Key: "k", Gone: true}}}
+	c := Contents{States: []store.State{ban}, IDs: []store.ChargedID{{Key: "k", Refunded: true}}}
 	c.States[0].Debt = 3
 	if !c.dropSucceeded(nil, true) || !slices.Equal(c.States, []store.State{ban}) {
 		t.Errorf("got %+v, want only the ban", c.States)

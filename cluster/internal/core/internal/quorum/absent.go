@@ -11,7 +11,7 @@ import (
 )
 
 // This file tracks members outside the gossip view, and when they stop counting toward the quorum.
-// A Run is one incarnation of a member, and "the set" is the agreed voter set. A protected voter
+// An Incarnation is one process lifetime of a member, and "the set" is the agreed voter set. A protected voter
 // has a disk, in a cluster that has had three voters; it counts even after its exit. doc.go has the
 // numbered rules.
 
@@ -20,9 +20,9 @@ func (t *Table) forgetAfter() time.Duration { return cmp.Or(t.config.Forget, tim
 // MarkMissing records incarnations that a peer or the journal reports missing. Their voters also
 // vote here until a set is agreed. The earliest time wins, or mutual reports would keep a record
 // alive.
-func (t *Table) MarkMissing(now bucket.Instant, runs []Run, areVoters bool) {
+func (t *Table) MarkMissing(now bucket.Instant, incarnations []Incarnation, areVoters bool) {
 	isChanged := false
-	for _, r := range runs {
+	for _, r := range incarnations {
 		m, since := t.roster.all[r.ID], now-bucket.Instant(r.For)
 		switch {
 		case r.For >= t.forgetAfter(), m == nil && t.roster.inState[missing] >= MaxMissing:
@@ -36,7 +36,7 @@ func (t *Table) MarkMissing(now bucket.Instant, runs []Run, areVoters bool) {
 			t.roster.setState(m, missing)
 		}
 		m.since = min(m.since, since)
-		if areVoters && !m.presumed && len(t.voters)+len(runs) <= 2*maxVoters {
+		if areVoters && !m.presumed && len(t.voters)+len(incarnations) <= 2*maxVoters {
 			m.presumed, isChanged = true, true
 		}
 	}
@@ -46,8 +46,8 @@ func (t *Table) MarkMissing(now bucket.Instant, runs []Run, areVoters bool) {
 }
 
 // UnmarkMissing undoes MarkMissing for members outside the set.
-func (t *Table) UnmarkMissing(runs []Run) {
-	for _, r := range runs {
+func (t *Table) UnmarkMissing(incarnations []Incarnation) {
+	for _, r := range incarnations {
 		if m := t.roster.all[r.ID]; m != nil && m.state == missing && m.voter.ID == "" {
 			m.presumed = false
 			t.roster.remove(m)
@@ -57,10 +57,12 @@ func (t *Table) UnmarkMissing(runs []Run) {
 }
 
 // Exit records evidence of process exits.
-func (t *Table) Exit(now bucket.Instant, runs ...Run) { t.end(now, exited, runs) }
+func (t *Table) Exit(now bucket.Instant, incarnations ...Incarnation) {
+	t.end(now, exited, incarnations)
+}
 
 // Leave records departures that a peer observed.
-func (t *Table) Leave(now bucket.Instant, runs []Run) { t.end(now, left, runs) }
+func (t *Table) Leave(now bucket.Instant, incarnations []Incarnation) { t.end(now, left, incarnations) }
 
 // Forget excludes a member at an operator's request. It returns false unless id is missing or an
 // absent voter.
@@ -69,15 +71,15 @@ func (t *Table) Forget(now bucket.Instant, id ring.Member) bool {
 	if m == nil || m.state == present || !t.countsAsMissing(m) && !m.counts {
 		return false
 	}
-	t.end(now, forgotten, []Run{{ID: id, Boot: m.Boot}})
+	t.end(now, forgotten, []Incarnation{{ID: id, Boot: m.Boot}})
 	return true
 }
 
 // end advances the state of these and earlier incarnations. It skips members in the view, since the
 // exited process may have duplicated a live name.
-func (t *Table) end(now bucket.Instant, to state, runs []Run) {
+func (t *Table) end(now bucket.Instant, to state, incarnations []Incarnation) {
 	isChanged := false
-	for _, r := range runs {
+	for _, r := range incarnations {
 		m := t.roster.all[r.ID]
 		switch {
 		case r.For >= t.forgetAfter():
@@ -150,11 +152,13 @@ func (t *Table) Expire(now bucket.Instant) {
 }
 
 // MissingNonVoters returns the missing members without a vote, sorted by ID.
-func (t *Table) MissingNonVoters(now bucket.Instant) []Run { return runsOf(now, t.missingNonVoters) }
+func (t *Table) MissingNonVoters(now bucket.Instant) []Incarnation {
+	return runsOf(now, t.missingNonVoters)
+}
 
 // EndedAmong returns the reported members that are known to have exited. It omits those in
 // Announced, and voters and holders only seen to leave.
-func (t *Table) EndedAmong(now bucket.Instant, reported ...[]Run) (ended []Run) {
+func (t *Table) EndedAmong(now bucket.Instant, reported ...[]Incarnation) (ended []Incarnation) {
 	for _, r := range slices.Concat(reported...) {
 		m := t.roster.all[r.ID]
 		if m != nil && m.Boot >= r.Boot && !m.announced && len(ended) < maxVoters &&
@@ -166,7 +170,7 @@ func (t *Table) EndedAmong(now bucket.Instant, reported ...[]Run) (ended []Run) 
 }
 
 // LeftAmong returns the reported members that were seen to leave.
-func (t *Table) LeftAmong(reported ...[]Run) (gone []Run) {
+func (t *Table) LeftAmong(reported ...[]Incarnation) (gone []Incarnation) {
 	for _, r := range slices.Concat(reported...) {
 		if m := t.roster.all[r.ID]; m != nil && m.Boot == r.Boot && m.state == left && !m.Gateway {
 			gone = append(gone, r)
@@ -176,7 +180,7 @@ func (t *Table) LeftAmong(reported ...[]Run) (gone []Run) {
 }
 
 // Announced returns the recent holder exits, which every heartbeat reports.
-func (t *Table) Announced(now bucket.Instant) []Run { return runsOf(now, t.announced) }
+func (t *Table) Announced(now bucket.Instant) []Incarnation { return runsOf(now, t.announced) }
 
 // HasChurn reports whether a voter is absent or a holder exited after the given time.
 func (t *Table) HasChurn(after bucket.Instant) bool {

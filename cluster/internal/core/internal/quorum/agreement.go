@@ -97,9 +97,9 @@ func (a *Agreement) Status(to ring.Member) string {
 	}
 	for _, v := range t.voters {
 		if v.state == left && !t.set.IsOpen() {
-			s.left = append(s.left, Run{ID: v.ID, Boot: v.Boot})
+			s.left = append(s.left, Incarnation{ID: v.ID, Boot: v.Boot})
 		} else if v.state == forgotten {
-			s.forgotten = append(s.forgotten, Run{ID: v.ID, Boot: v.Boot})
+			s.forgotten = append(s.forgotten, Incarnation{ID: v.ID, Boot: v.Boot})
 		}
 	}
 	s.fence, s.acks, m.isDue = t.fences.statusFor(m), t.fences.reportsFor(m), false

@@ -23,22 +23,22 @@ func (e *Electorate) Size() int { return len(e.members) }
 // Seen returns how many voters are present holders.
 func (e *Electorate) Seen() int { return count(e.members, (*member).isHolder) }
 
-// Runs returns all voters, sorted by ID. The durations are zero.
-func (e *Electorate) Runs() (runs []Run) {
+// Incarnations returns all voters, sorted by ID. The durations are zero.
+func (e *Electorate) Incarnations() (incarnations []Incarnation) {
 	for _, m := range e.members {
-		runs = append(runs, Run{ID: m.ID, Boot: m.Boot})
+		incarnations = append(incarnations, Incarnation{ID: m.ID, Boot: m.Boot})
 	}
-	return runs
+	return incarnations
 }
 
 // Absent returns the voters that are not in the view, sorted by ID.
-func (e *Electorate) Absent(now bucket.Instant) (runs []Run) {
+func (e *Electorate) Absent(now bucket.Instant) (incarnations []Incarnation) {
 	for _, m := range e.members {
 		if m.state != present {
-			runs = append(runs, m.run(now))
+			incarnations = append(incarnations, m.run(now))
 		}
 	}
-	return runs
+	return incarnations
 }
 
 // Votes reports whether id counts, and is not known to have lost its disk.
@@ -55,8 +55,8 @@ func (e *Electorate) votes(m *member) bool {
 // IsInView reports whether the present holders are a quorum.
 func (e *Electorate) IsInView() bool { return e.isQuorum(func(*member) bool { return true }) }
 
-// IsHalved reports whether the view has exactly half of the voters, and the other half cannot have a later set.
-func (e *Electorate) IsHalved() bool {
+// IsEvenSplit reports whether the view has exactly half of the voters, and the other half cannot have a later set.
+func (e *Electorate) IsEvenSplit() bool {
 	return e.Size() > 0 && 2*e.Seen() == e.Size() && !slices.ContainsFunc(e.table.holders, (*member).hasAccepted)
 }
 

@@ -250,7 +250,7 @@ func TestExitEndsWaitForUnseenSuccessorsAfterConsensus(t *testing.T) {
 		table.AwaitFence(gone.ID, s.now+bucket.Instant(time.Second), true)
 		s.setView(s.nodes[1:]...)
 		if tt.hasExited {
-			table.Exit(s.now, Run{ID: gone.ID, Boot: gone.Boot})
+			table.Exit(s.now, Incarnation{ID: gone.ID, Boot: gone.Boot})
 		}
 		if table.OthersMayDecide(s.now) != tt.waits {
 			t.Errorf("%s: waiting is %t", name, !tt.waits)

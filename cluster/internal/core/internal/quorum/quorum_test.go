@@ -70,7 +70,7 @@ func (s *chaosCluster) setRandomView(n *node, lacking float64) {
 	}
 	n.table.View(s.now, peers)
 	for _, o := range s.nodes {
-		n.table.Exit(s.now, Run{ID: o.ID, Boot: o.Boot})
+		n.table.Exit(s.now, Incarnation{ID: o.ID, Boot: o.Boot})
 	}
 }
 

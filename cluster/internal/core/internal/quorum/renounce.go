@@ -87,13 +87,13 @@ func (a *Agreement) OnRenounced(now bucket.Instant, id ring.Member, boot uint64,
 }
 
 // Renounced returns the voters whose resignation this node has accepted. The durations are zero.
-func (t *Table) Renounced() (runs []Run) {
+func (t *Table) Renounced() (incarnations []Incarnation) {
 	for _, m := range t.voters {
 		if m.hasRenounced {
-			runs = append(runs, Run{ID: m.ID, Boot: m.Boot})
+			incarnations = append(incarnations, Incarnation{ID: m.ID, Boot: m.Boot})
 		}
 	}
-	return runs
+	return incarnations
 }
 
 // forgetRenounced delays failover, because m's last responses may still extend another node's fence.

@@ -36,8 +36,8 @@ const (
 	states
 )
 
-// A Run is one incarnation of an absent member.
-type Run struct {
+// An Incarnation is one process lifetime of an absent member.
+type Incarnation struct {
 	ID   ring.Member
 	Boot uint64
 	For  time.Duration // how long it has been absent
@@ -94,8 +94,8 @@ type contact struct {
 func (m *member) isHolder() bool { return m.state == present && !m.Gateway }
 
 // run rounds the duration up, so that relaying never shrinks it.
-func (m *member) run(now bucket.Instant) Run {
-	return Run{m.ID, m.Boot, now.Sub(m.since).Truncate(time.Millisecond) + time.Millisecond}
+func (m *member) run(now bucket.Instant) Incarnation {
+	return Incarnation{m.ID, m.Boot, now.Sub(m.since).Truncate(time.Millisecond) + time.Millisecond}
 }
 
 func (m *member) asVoter() Voter { return Voter{m.ID, m.Boot, m.status.durable} }
@@ -104,11 +104,11 @@ func byID(a, b *member) int { return cmp.Compare(a.ID, b.ID) }
 
 func byAge(a, b *member) int { return cmp.Or(cmp.Compare(a.since, b.since), byID(a, b)) }
 
-func runsOf(now bucket.Instant, members []*member) (runs []Run) {
+func runsOf(now bucket.Instant, members []*member) (incarnations []Incarnation) {
 	for _, m := range members {
-		runs = append(runs, m.run(now))
+		incarnations = append(incarnations, m.run(now))
 	}
-	return runs
+	return incarnations
 }
 
 func count(members []*member, match func(*member) bool) (n int) {

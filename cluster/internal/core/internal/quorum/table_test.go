@@ -26,7 +26,7 @@ func TestExitedNonVoterKeepsShareIfItMayHaveDisk(t *testing.T) {
 		table.View(1, append(view, other))
 		table.roster.all[other.ID].status.durable = is(reportedDisk)
 		table.View(2, view)
-		table.Exit(2, Run{ID: other.ID, Boot: other.Boot})
+		table.Exit(2, Incarnation{ID: other.ID, Boot: other.Boot})
 
 		want := len(view)
 		if is(selfHasDisk|voterHasDisk|reportedDisk) && !is(isGateway|isDraining|isSmallCluster) {

@@ -40,7 +40,7 @@ type status struct {
 
 	set             *Set // nil if the receiver probably has it
 	unreachable     []ring.Member
-	left, forgotten []Run // absent voters
+	left, forgotten []Incarnation // absent voters
 
 	ballot   ballot // zero unless proposing
 	proposal *Set   // nil in the prepare phase
@@ -155,7 +155,7 @@ func appendList[T any](b []byte, list []T, appendOne func([]byte, T) []byte) []b
 
 func appendID(b []byte, id ring.Member) []byte { return append(appendUints(b, uint64(len(id))), id...) }
 
-func appendRun(b []byte, r Run) []byte { return appendUints(appendID(b, r.ID), r.Boot) }
+func appendRun(b []byte, r Incarnation) []byte { return appendUints(appendID(b, r.ID), r.Boot) }
 
 func appendAckReport(b []byte, r ackReport) []byte {
 	return appendUints(appendID(b, r.id), uint64(r.age), uint64(r.earlierAge), bit(r.isAwaited))
@@ -203,7 +203,7 @@ func (r *reader) id() ring.Member {
 	return ring.Member(strings.Clone(r.Next(r.UpTo(ring.MaxMember))))
 }
 
-func (r *reader) run() Run { return Run{ID: r.id(), Boot: r.Uint()} }
+func (r *reader) run() Incarnation { return Incarnation{ID: r.id(), Boot: r.Uint()} }
 
 func (r *reader) ackReport() ackReport { return ackReport{r.id(), r.fence(), r.fence(), r.Uint() == 1} }
 
