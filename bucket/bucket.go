@@ -177,18 +177,18 @@ func (b *Bucket) OweAtLeast(now Instant, p *Plan, tokens int64) {
 	}
 }
 
-// Merge keeps the larger debt. It is commutative, associative and idempotent.
-func (b *Bucket) Merge(p *Plan, o Bucket) { *b = p.kind.merge(p, *b, o) }
+// merge keeps the larger debt. It is commutative, associative and idempotent.
+func (b *Bucket) merge(p *Plan, o Bucket) { *b = p.kind.merge(p, *b, o) }
 
 // MergeArrived merges a result of Arrive. A copy in transit for over half a window counts in the
 // next one, but never lowers the current debt.
 func (b *Bucket) MergeArrived(now Instant, p *Plan, incoming Bucket) {
 	if !p.HasWindows() {
-		b.Merge(p, incoming)
+		b.merge(p, incoming)
 		return
 	}
 	owed := b.Owed(now, p)
-	b.Merge(p, incoming)
+	b.merge(p, incoming)
 	b.debt = max(b.debt, owed)
 }
 

@@ -14,7 +14,7 @@ import (
 
 type merger func(p *Plan, a, b Bucket) Bucket
 
-func ourMerge(p *Plan, a, b Bucket) Bucket { a.Merge(p, b); return a }
+func ourMerge(p *Plan, a, b Bucket) Bucket { a.merge(p, b); return a }
 
 // drawBuckets draws copies of a bucket that changed independently.
 func drawBuckets(t *rapid.T) (*Plan, []Bucket) {

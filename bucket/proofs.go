@@ -111,7 +111,7 @@ package bucket
 //
 // After a refund, the bucket should be in the state that it would have without the Take. Without the Take, X would be
 // lower by the units taken. But X would never have fallen below n*t at any later t, because the bucket would have been
-// full. Nor would it have fallen below n*e if a caller has since been assigned the turn e. So a Refund may return the
+// full. Nor would it have fallen below n*e if a caller has since been assigned the turn e. So a refund may return the
 // smaller of two amounts: the units taken, and the lowest value of X - n*t since the Take. Refund uses a lower bound of
 // that value: X after the Take, minus all later refunds, minus n times the last t or e. So X stays at or above its
 // value without the Take, the other admissions would have had room anyway, and the claim holds for them. A store
@@ -129,7 +129,7 @@ package bucket
 // # Reservations
 //
 // A reservation is a Take whose final cost is known later, and is usually lower. After its settlement, the bucket
-// should be in the state that it would have if the reservation had requested that cost from the start. That is a Refund
+// should be in the state that it would have if the reservation had requested that cost from the start. That is a refund
 // of the unused tokens, but it comes minutes later, and other requests may have had refunds meanwhile. The lower bound
 // above subtracts all other refunds, and would often be 0. So for keys with reservations, the store records the lowest
 // debt between each reservation and the next one, minus the refunds of earlier ones. The settlement returns the smaller

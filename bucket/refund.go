@@ -2,9 +2,9 @@ package bucket
 
 import "math/bits"
 
-// A refund must not return tokens that refill has already replaced: see "Refund" in proofs.go.
+// A refund must not return tokens that refill has already replaced: see "refund" in proofs.go.
 
-// A Receipt has the data about a Take that Bucket.Refund needs.
+// A Receipt has the data about a Take that Bucket.refund needs.
 type Receipt struct {
 	units int64 // taken units
 	owed  int64 // debt as of at, without these units
@@ -25,13 +25,13 @@ func (b *Bucket) Receipt(p *Plan, cost int64) Receipt {
 	return Receipt{units: cost * p.p, owed: b.debt - cost*p.p, at: b.at}
 }
 
-// Refund returns r's tokens, except those already refilled, so it never creates tokens. It reports
+// refund returns r's tokens, except those already refilled, so it never creates tokens. It reports
 // the units refunded. Use a receipt only once.
 //
 // since is the units by which anything but refill lowered the debt after r. Other Refunds count
-// only if the limit refills. An overestimate is safe. Receipts survive Merge, but if now predates
-// the last time seen before it, Refund may return one tick's refill too much.
-func (b *Bucket) Refund(now Instant, p *Plan, r Receipt, since int64) (units int64) {
+// only if the limit refills. An overestimate is safe. Receipts survive merge, but if now predates
+// the last time seen before it, refund may return one tick's refill too much.
+func (b *Bucket) refund(now Instant, p *Plan, r Receipt, since int64) (units int64) {
 	return b.Give(now, p, min(r.units, b.Slack(now, p, r, since)))
 }
 

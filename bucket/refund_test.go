@@ -42,7 +42,7 @@ func refundScenarios() *rapid.Generator[refundScenario] {
 	})
 }
 
-// A refunder is Bucket.Refund, or has a planted bug.
+// A refunder is Bucket.refund, or has a planted bug.
 type refunder func(b *Bucket, now Instant, p *Plan, r Receipt, since int64) int64
 
 type refundableTake struct {
@@ -156,7 +156,7 @@ func (d *refundChecker) step(st refundStep) bool {
 		}
 	case "merge":
 		if len(d.copies) > 0 {
-			d.b.Merge(d.p, d.copies[st.Pick%len(d.copies)])
+			d.b.merge(d.p, d.copies[st.Pick%len(d.copies)])
 			d.merged = d.latest
 		}
 	}
@@ -171,7 +171,7 @@ func (d *refundChecker) admit(at Instant, cost int64) {
 
 func TestRefundsKeepTheBound(t *testing.T) {
 	checkMany(t, 50, func(t *rapid.T) {
-		if err := verifyRefunds(refundScenarios().Draw(t, "scenario"), (*Bucket).Refund, false); err != nil {
+		if err := verifyRefunds(refundScenarios().Draw(t, "scenario"), (*Bucket).refund, false); err != nil {
 			t.Fatal(err)
 		}
 	})
@@ -197,16 +197,16 @@ func TestCheckerFindsExcessRefunds(t *testing.T) {
 			return units
 		},
 		"forgets other refunds": func(b *Bucket, now Instant, p *Plan, r Receipt, _ int64) int64 {
-			return b.Refund(now, p, r, 0)
+			return b.refund(now, p, r, 0)
 		},
 		"forgets the queue": func(b *Bucket, now Instant, p *Plan, r Receipt, since int64) int64 {
-			return b.Refund(now, changedPlan(p, func(q *Plan) { q.kind = steady{} }), r, since)
+			return b.refund(now, changedPlan(p, func(q *Plan) { q.kind = steady{} }), r, since)
 		},
 		"uses the current debt as the minimum": func(b *Bucket, now Instant, p *Plan, r Receipt, since int64) int64 {
 			debt, _ := b.readTicks(now, p)
 			r.owed = max(r.owed, debt)
 			r.at = p.floor(now)
-			return b.Refund(now, p, r, since)
+			return b.refund(now, p, r, since)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -264,7 +264,7 @@ func TestRefundAmounts(t *testing.T) {
 			b.Take(0, p, 20)
 			r := b.Receipt(p, 20)
 			take(c.after)
-			if got, want := b.Refund(c.at, p, r, 0), c.want*p.p; got != want {
+			if got, want := b.refund(c.at, p, r, 0), c.want*p.p; got != want {
 				t.Errorf("Refund = %d/%d tokens, want %d", got, p.p, c.want)
 			}
 		})
@@ -283,11 +283,11 @@ func TestOverlappingRefundsCreateNoTokens(t *testing.T) {
 			b.Take(0, p, cost)
 			receipts[i] = b.Receipt(p, cost)
 		}
-		since := b.Refund(0, p, receipts[first], 0)
+		since := b.refund(0, p, receipts[first], 0)
 		if !b.Take(now, p, retaken).Allowed {
 			return
 		}
-		b.Refund(now, p, receipts[1-first], since)
+		b.refund(now, p, receipts[1-first], since)
 		if left := b.Take(now, p, 0).Remaining; left > burst-retaken {
 			t.Fatalf("costs %v, take %d refunded first: %d tokens are left just after taking %d at %v", costs, first, left, retaken, now)
 		}

@@ -28,9 +28,9 @@ const (
 	reportWait = 500 * time.Millisecond
 )
 
-// Report runs the commands in q, and reports the rest. Most of the report is empty before the node
+// report runs the commands in q, and reports the rest. Most of the report is empty before the node
 // has joined.
-func (n *Node) Report(q ReportQuery) Report {
+func (n *Node) report(q ReportQuery) Report {
 	defer n.guard.Catch(nil)
 	s := n.Status()
 	begunAnew := n.runCommands(commands{forget: q.Forget, unknownTotal: q.Unknown, beginAnew: q.BeginAnew})
@@ -173,7 +173,7 @@ func (n *Node) onReport(req *protocol.Request) {
 
 // encodeReport truncates the report to fit in a message. The next query gets the omitted events.
 func (n *Node) encodeReport(q ReportQuery) ([]byte, error) {
-	for r := n.Report(q); ; {
+	for r := n.report(q); ; {
 		switch body, err := json.Marshal(r); {
 		case err != nil || len(body) <= protocol.MaxBody || len(r.Schedulers)+len(r.Hot) == 0 && len(r.Events) <= 1:
 			return body, err
@@ -217,7 +217,7 @@ func (n *Node) Reports(ctx context.Context, q func(ring.Member) ReportQuery) (_ 
 	var all sync.WaitGroup
 	for i, m := range v.Members {
 		if m.Conn == nil {
-			reports[i] = n.Report(q(m.ID))
+			reports[i] = n.report(q(m.ID))
 			continue
 		}
 		crash.Go(n.guard.Context(ctx), &all, func() { reports[i] = n.forwarder.requestReport(ctx, m, q(m.ID)) })

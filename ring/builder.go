@@ -130,14 +130,14 @@ func (b *Builder) Without(t *Table, m Member) (*Table, error) {
 	return made, nil
 }
 
-// Heir returns the member that p would move to if its current target left, or "" if t has at most
+// heir returns the member that p would move to if its current target left, or "" if t has at most
 // one member. Because of load bounds, this is not always the next member on the ring.
 //
 // The result need not be the member that keeps p's replica. Package cluster places replicas by its
-// own rules, which consider failure domains, and does not call Heir.
+// own rules, which consider failure domains, and does not call heir.
 //
 // It calls Without, so group calls by target to reuse the cached result.
-func (b *Builder) Heir(t *Table, p Partition) (Member, error) {
+func (b *Builder) heir(t *Table, p Partition) (Member, error) {
 	w, err := b.Without(t, t.Target(p))
 	if err != nil {
 		return "", err

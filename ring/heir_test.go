@@ -43,7 +43,7 @@ func TestHeirIsNextTarget(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := checkHeirs(table, func(p Partition) (Member, error) { return b.Heir(table, p) }); err != nil {
+		if err := checkHeirs(table, func(p Partition) (Member, error) { return b.heir(table, p) }); err != nil {
 			t.Errorf("%d members: %v", n, err)
 		}
 		gone := table.Members()[0]

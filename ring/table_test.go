@@ -95,7 +95,7 @@ func TestNoMembers(t *testing.T) {
 		if got := len(table.Members()) + table.Count(0); got != 0 {
 			t.Error("an empty table counts something")
 		}
-		if heir, err := b.Heir(table, 3); heir != "" || err != nil {
+		if heir, err := b.heir(table, 3); heir != "" || err != nil {
 			t.Errorf("Heir = %q, %v, want none", heir, err)
 		}
 		if _, err := b.Table(makeMembers(1)); err != nil {

@@ -55,7 +55,7 @@ func (t *changeCursor) cloneKey(key string) string {
 }
 
 // Track enables change tracking, which is off by default. Changes omits earlier changes unless
-// TouchAll marks them.
+// touchAll marks them.
 func (s *Store) Track(on bool) {
 	s.changeCursor.mu.Lock()
 	defer s.changeCursor.mu.Unlock()
@@ -162,7 +162,7 @@ func (s *Store) Acknowledge(c *Change) {
 
 // Requeue queues everything in c again after its message was lost.
 func (s *Store) Requeue(c *Change) {
-	s.Touch(c.Partition, c.Key, c.Replaces)
+	s.touch(c.Partition, c.Key, c.Replaces)
 	if !s.table.hasPartition(c.Partition) || len(c.Reserved)+len(c.IDs) == 0 {
 		return
 	}
@@ -183,9 +183,9 @@ func (s *Store) Requeue(c *Change) {
 	}
 }
 
-// Touch marks key's bucket, if it has one, as changed after its Change was lost. replaces is that
+// touch marks key's bucket, if it has one, as changed after its Change was lost. replaces is that
 // Change's Replaces.
-func (s *Store) Touch(part int, key string, replaces bool) {
+func (s *Store) touch(part int, key string, replaces bool) {
 	if !s.table.hasPartition(part) {
 		return
 	}
@@ -201,8 +201,8 @@ func (s *Store) Touch(part int, key string, replaces bool) {
 	}
 }
 
-// TouchAll marks all buckets of partition part as changed, for a new replica.
-func (s *Store) TouchAll(part int) {
+// touchAll marks all buckets of partition part as changed, for a new replica.
+func (s *Store) touchAll(part int) {
 	if !s.table.hasPartition(part) || !s.tracker.isOn() {
 		return
 	}

@@ -53,18 +53,18 @@ func TestTrack(t *testing.T) {
 	want("peeks and denials")
 	take("c", 1, bucket.Ephemeral)
 	want("no changes while Track is off")
-	s.TouchAll(0)
+	s.touchAll(0)
 	want("all touched", "a", "b", "c")
 	take("a", 1, bucket.Async)
 	s.Track(false)
 	s.Track(true)
 	want("off and on")
-	s.Touch(0, "no such key", true)
-	s.Touch(0, "c", false)
+	s.touch(0, "no such key", true)
+	s.touch(0, "c", false)
 	want("c touched", "c")
-	s.Touch(1, "c", false)
-	s.Touch(-1, "c", false)
-	s.TouchAll(1)
+	s.touch(1, "c", false)
+	s.touch(-1, "c", false)
+	s.touchAll(1)
 	want("nonexistent partitions touched")
 	if err := s.checkInvariants(); err != nil {
 		t.Error(err)
@@ -173,7 +173,7 @@ func TestChangeListIsBounded(t *testing.T) {
 		if i%100 == 0 {
 			s.Freeze(0)
 			s.Hold(0)
-			s.TouchAll(0)
+			s.touchAll(0)
 		}
 	}
 	if got, most := len(s.tracker.changed[0]), len(s.table.shards[0].log)/recordSize; got > most || most > 1000 {
@@ -193,7 +193,7 @@ func BenchmarkTakeTracked(b *testing.B) {
 				s := filledStore(b, q)
 				s.Track(how != "off")
 				for part := range 16384 {
-					s.TouchAll(part)
+					s.touchAll(part)
 				}
 				var changes []Change
 				if how == "first" {
@@ -229,7 +229,7 @@ func BenchmarkChanges(b *testing.B) {
 			for b.Loop() {
 				b.StopTimer()
 				for i := range n {
-					s.Touch(q.parts[i], q.requests[i].Key, false)
+					s.touch(q.parts[i], q.requests[i].Key, false)
 				}
 				b.StartTimer()
 				if changes = s.Changes(1, 1_000_000, changes[:0]); len(changes) != n {

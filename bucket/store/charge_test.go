@@ -55,7 +55,7 @@ func TestChargeReserved(t *testing.T) {
 	r := &bucket.Request{Key: "k", Limit: quota, Cost: 40, ID: "x", Reserve: time.Minute}
 	early := Attempt{1, 1}
 	for _, taken := range []bool{false, true} {
-		s := storeOf(t, StoreConfig{Partitions: 1, IDAge: time.Hour})
+		s := storeOf(t, StoreConfig{Partitions: 1, idAge: time.Hour})
 		if taken { // the holder was only slow
 			if _, err := s.TakeFor(0, []Item{{Request: r}}, early); err != nil {
 				t.Fatal(err)

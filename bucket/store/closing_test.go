@@ -24,7 +24,7 @@ func dailyBudget(cost int64) *bucket.Request {
 
 func previousOf(t *testing.T, s *Store, now bucket.Instant) (all []Closing) {
 	t.Helper()
-	s.ScanPrevious(t.Context(), now, "4", func(c Closing) { all = append(all, c) })
+	s.scanPrevious(t.Context(), now, "4", func(c Closing) { all = append(all, c) })
 	return all
 }
 
@@ -56,7 +56,7 @@ func TestClosingLastsOnePeriod(t *testing.T) {
 		spendBudget(t, s, 0, dailyBudget(70))
 		touch(s)
 		start := time.Unix(0, 0).UTC()
-		want := []Closing{{Key: budgetKey, Limit: dailyBudget(0).Limit, Start: start, End: start.Add(day), Spent: 70}}
+		want := []Closing{{Key: budgetKey, Limit: dailyBudget(0).Limit, start: start, End: start.Add(day), Spent: 70}}
 		if got := previousOf(t, s, 2*endOfDayOne-1); !slices.Equal(got, want) {
 			t.Errorf("after %s: %+v, expected %+v", name, got, want)
 		}

@@ -64,7 +64,7 @@ func TestTakeAllIsAtomic(t *testing.T) {
 
 // The jobs race checks against refunds, replication and handoffs.
 func TestConcurrentCallsKeepInvariants(t *testing.T) {
-	s := storeOf(t, StoreConfig{Partitions: 8, MaxKeys: 300, MaxIDs: 50, IDAge: time.Microsecond})
+	s := storeOf(t, StoreConfig{Partitions: 8, MaxKeys: 300, maxIDs: 50, idAge: time.Microsecond})
 	base := time.Now()
 	clock := func() bucket.Instant { return bucket.Instant(time.Since(base)) }
 	limits := []bucket.Limit{
@@ -114,12 +114,12 @@ func TestConcurrentCallsKeepInvariants(t *testing.T) {
 		},
 		func() {
 			for _, c := range s.Changes(clock(), rand.IntN(50), nil) {
-				s.Touch(c.Partition, c.Key, c.Replaces)
+				s.touch(c.Partition, c.Key, c.Replaces)
 				s.State(clock(), c.Partition, c.Key)
 				checkErr(s.Replace(clock(), c.Partition, []State{c.State}))
 			}
 		},
-		func() { s.Track(rand.IntN(4) > 0); s.TouchAll(rand.IntN(8)) },
+		func() { s.Track(rand.IntN(4) > 0); s.touchAll(rand.IntN(8)) },
 		func() { s.SetEpoch(time.Unix(rand.Int64N(100), 0)) },
 		func() { s.Top(10); s.Stats(); s.Held(rand.IntN(8)); checkErr(s.Check(request())) },
 	}

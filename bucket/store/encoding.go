@@ -259,7 +259,7 @@ func CreditID(id string) string {
 
 // NewCostID returns an ID for reporting an incurred cost, which a node retries until a holder
 // responds. Retries arrive soon, so these IDs have a smaller, separate cache. A retry is
-// deduplicated within IDAge and MaxIDs / CostIDShare other costs: by default, 16 seconds at 1,000
+// deduplicated within idAge and maxIDs / costIDShare other costs: by default, 16 seconds at 1,000
 // costs per second.
 func NewCostID() string { return costMark + rand.Text() }
 

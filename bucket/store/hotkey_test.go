@@ -101,7 +101,7 @@ func benchmarkCalls(b *testing.B, open, keys int) {
 			_, err = holder.Take(now, part, &bucket.Request{Key: key, Limit: l, Cost: 100, ID: id, Reserve: time.Hour, Durability: bucket.Sync})
 		}
 		must(err)
-		c, _ := holder.TakeChange(now, part, key, id, settles)
+		c, _ := holder.takeChange(now, part, key, id, settles)
 		if c.Replaces {
 			follow = heir.Replace
 		}

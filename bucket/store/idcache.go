@@ -49,7 +49,7 @@ type idEntry struct {
 func (m *idCache) init(most int, age time.Duration) {
 	m.age, m.seqs, m.syncKeys = age, make(map[idKey]uint64), make(map[int]map[string]bool)
 	m.plain = idRing{maxLen: most, last: make(map[int]uint64)}
-	m.costs = idRing{maxLen: max(most/CostIDShare, 1), last: make(map[int]uint64)}
+	m.costs = idRing{maxLen: max(most/costIDShare, 1), last: make(map[int]uint64)}
 	m.changes.init()
 }
 

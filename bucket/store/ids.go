@@ -21,8 +21,8 @@ type ChargedID struct {
 	Refunded bool
 }
 
-// CostIDShare is the number of other IDs for which a Store remembers one ID of NewCostID.
-const CostIDShare = 4
+// costIDShare is the number of other IDs for which a Store remembers one ID of NewCostID.
+const costIDShare = 4
 
 // ExportIDs returns a partition's cached request IDs, oldest first, with cost IDs before the
 // others. The partition may be frozen. For Refunded entries, see FreezeChanged.
@@ -118,8 +118,8 @@ func (m *idCache) setSyncKeys(part int, keys map[string]bool) {
 	m.syncKeys[part] = keys
 }
 
-// ImportIDs caches request IDs and their decisions, keeping the last MaxIDs. It skips known IDs and
-// those older than IDAge, and frees Refunded ones. The partition may be frozen.
+// ImportIDs caches request IDs and their decisions, keeping the last maxIDs. It skips known IDs and
+// those older than idAge, and frees Refunded ones. The partition may be frozen.
 //
 // It continues past invalid entries and returns the first error, which wraps ErrKey, ErrID, or
 // ErrMoved for a nonexistent partition.

@@ -67,7 +67,7 @@ func TestImportedGoneIDIsChargedAgain(t *testing.T) {
 func TestCostIDsDoNotDisplaceRequestIDs(t *testing.T) {
 	testtier.SkipUnderRace(t)
 	const most = 64
-	from, to := storeOf(t, StoreConfig{Partitions: 1, MaxIDs: most}), storeOf(t, StoreConfig{Partitions: 1, MaxIDs: most})
+	from, to := storeOf(t, StoreConfig{Partitions: 1, maxIDs: most}), storeOf(t, StoreConfig{Partitions: 1, maxIDs: most})
 	l := bucket.Limit{Burst: 1 << 20}
 	for i := range most {
 		if _, err := from.Take(0, 0, &bucket.Request{Key: "k", Limit: l, Cost: 1, ID: fmt.Sprint(i)}); err != nil {
@@ -92,7 +92,7 @@ func TestCostIDsDoNotDisplaceRequestIDs(t *testing.T) {
 		for i := range most {
 			overdraw(t, s, 0, l, 1, fmt.Sprint(i))
 		}
-		for _, id := range costs[len(costs)-most/CostIDShare:] {
+		for _, id := range costs[len(costs)-most/costIDShare:] {
 			overdraw(t, s, 0, l, 1, id)
 		}
 		if got := level(t, s, 0, l); got != before {
@@ -106,7 +106,7 @@ func TestCostIDsDoNotDisplaceRequestIDs(t *testing.T) {
 }
 
 func TestImportIDsValidatesAndKeepsNewest(t *testing.T) {
-	s := storeOf(t, StoreConfig{Partitions: 1, MaxIDs: 3})
+	s := storeOf(t, StoreConfig{Partitions: 1, maxIDs: 3})
 	yes := bucket.Decision{Allowed: true}
 	for _, c := range []struct {
 		name string

@@ -25,7 +25,7 @@ func TestSettlementAfterPeriodEndIsChargedOnce(t *testing.T) {
 			t.Fatal(err)
 		}
 		var previous int64
-		s.ScanPrevious(t.Context(), after, "", func(c Closing) { previous += c.Spent })
+		s.scanPrevious(t.Context(), after, "", func(c Closing) { previous += c.Spent })
 		if d, err = s.Take(after, 0, &bucket.Request{Key: key, Limit: budget}); err != nil {
 			t.Fatal(err)
 		}

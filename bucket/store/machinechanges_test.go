@@ -89,7 +89,7 @@ func (m *machine) checkChange(t *rapid.T, store int, c *Change) {
 		m.lastChanges[c.Key] = b.clone()
 	}
 	if rapid.IntRange(0, 9).Draw(t, "lost") == 0 {
-		m.stores[store].Touch(c.Partition, c.Key, c.Replaces)
+		m.stores[store].touch(c.Partition, c.Key, c.Replaces)
 	}
 	delete(m.unreplicated, c.Key)
 	if c.Debt > 0 {
@@ -158,11 +158,11 @@ func (m *machine) freezeAndHold(t *rapid.T) {
 		t.Fatalf("%+v of partition %d, which is frozen", changes, part)
 	} else {
 		for i := range changes {
-			s.Touch(changes[i].Partition, changes[i].Key, changes[i].Replaces)
+			s.touch(changes[i].Partition, changes[i].Key, changes[i].Replaces)
 		}
 	}
 	s.Hold(part)
-	s.TouchAll(part)
+	s.touchAll(part)
 	m.forgetChanges(part)
 }
 

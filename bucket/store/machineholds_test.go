@@ -39,7 +39,7 @@ func (c *holdModel) recordCheck(requests []*bucket.Request, holds []Hold, hold b
 	}
 	for _, h := range holds {
 		if c.by[h.charge] == nil {
-			part, key := h.Of()
+			part, key := h.of()
 			c.by[h.charge] = map[Attempt]bool{}
 			c.last[idKey{part, h.charge.id, key}] = h.charge
 			c.admissions[h.charge], notes = notes[0], notes[1:]

@@ -25,7 +25,7 @@ func (m *machine) refund(t *rapid.T) {
 	s := m.stores[mh.store]
 	s.Refund(m.timeAt(mh.store), mh.holds)
 	for _, h := range mh.holds {
-		part, key := h.Of()
+		part, key := h.of()
 		if m.holder[part] != mh.store || !m.holdModel.release(t, h) {
 			continue
 		}
@@ -43,7 +43,7 @@ func (m *machine) refund(t *rapid.T) {
 
 // refundReference mirrors the store's refund in the reference.
 func (m *machine) refundReference(t *rapid.T, s *Store, store int, h Hold, holds []Hold) {
-	part, key := h.Of()
+	part, key := h.of()
 	r, b := find(s, part, key), m.ref.buckets[key]
 	if r == nil || b == nil {
 		return
@@ -52,7 +52,7 @@ func (m *machine) refundReference(t *rapid.T, s *Store, store int, h Hold, holds
 	debt := r.bucket.Owed(m.timeAt(store), plan)
 	before, units := b.debt(m.now, plan), int64(0)
 	for _, other := range holds {
-		if _, of := other.Of(); of == key {
+		if _, of := other.of(); of == key {
 			units += other.charge.receipt.Units()
 		}
 	}
@@ -81,7 +81,7 @@ func (m *machine) move(t *rapid.T) {
 	m.now += transit
 	m.stores[from].Drop(part)
 	m.holder[part] = to
-	defer func() { m.stores[to].TouchAll(part) }() // for the new replica
+	defer func() { m.stores[to].touchAll(part) }() // for the new replica
 	if rapid.Bool().Draw(t, "hold first") {
 		m.stores[to].Hold(part)
 	} else {

@@ -46,7 +46,7 @@ type State struct {
 }
 
 // Hold makes s serve a partition, which is then held. Call it after Import. It marks nothing as
-// changed, so a new replica needs Export or TouchAll.
+// changed, so a new replica needs Export or touchAll.
 func (s *Store) Hold(part int) {
 	s.inheritSyncKeys(part)
 	s.setFrozen(part, false)

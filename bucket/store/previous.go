@@ -15,17 +15,17 @@ type Closing struct {
 	Partition  int
 	Key        string
 	Limit      bucket.Limit // under which the key was last used in that period; Burst includes overrides and grants
-	Start, End time.Time    // of the period, in UTC
+	start, End time.Time    // of the period, in UTC
 	Spent      int64
 	Reserved   int64 // by calls of that period that are still running, besides Spent
 	Unknown    bool  // the partition may lack spend: see SetUnknown
 }
 
-// ScanPrevious visits each key with the prefix that spent money in its previous calendar period. Of
+// scanPrevious visits each key with the prefix that spent money in its previous calendar period. Of
 // several periods, the earliest to start counts. Keys over 494 bytes have no Closing.
 //
 // It searches and reports partitions as Find does, and calls visit in no particular order, under no lock.
-func (s *Store) ScanPrevious(ctx context.Context, now bucket.Instant, prefix string, visit func(Closing)) (searched []byte) {
+func (s *Store) scanPrevious(ctx context.Context, now bucket.Instant, prefix string, visit func(Closing)) (searched []byte) {
 	searched, _ = Scan{Store: s, Pattern: Pattern{Prefix: prefix}}.Previous(ctx, now, visit)
 	return searched
 }
@@ -46,7 +46,7 @@ func (c *closer) scanShard(now bucket.Instant, i int, prefix string, searched []
 			return
 		}
 		one := c.describe(now, part, r)
-		if other, ok := found[one.Key]; !ok || one.Start.Before(other.Start) {
+		if other, ok := found[one.Key]; !ok || one.start.Before(other.start) {
 			found[one.Key] = one
 		}
 	})
@@ -58,7 +58,7 @@ func (c *closer) describe(now bucket.Instant, part int, r *record) Closing {
 	rs, plan := &c.s.reservations, c.s.plans.at(r.plan())
 	one := Closing{
 		Partition: part, Key: strings.Clone(ownerOf(r.key())), Limit: plan.Limit(),
-		Start: plan.PreviousWindowStart(now), End: closingEnd(r.key()), Unknown: c.s.lossOf(part).Term > 0,
+		start: plan.PreviousWindowStart(now), End: closingEnd(r.key()), Unknown: c.s.lossOf(part).Term > 0,
 	}
 	if copies := rs.ofKey(now, part, r.key()); copies != nil {
 		for copied, least := range copies.returnable.all {

@@ -94,7 +94,7 @@ func observeListing(t *testing.T, s *Store) string {
 	for _, m := range slices.Concat(found[0].Keys, found[1].Keys) {
 		keys = append(keys, m.Key)
 	}
-	s.ScanPrevious(t.Context(), endOfDayOne, "", func(c Closing) { keys = append(keys, "previous "+c.Key) })
+	s.scanPrevious(t.Context(), endOfDayOne, "", func(c Closing) { keys = append(keys, "previous "+c.Key) })
 	return strings.Join(keys, ", ")
 }
 

@@ -15,11 +15,11 @@ type Hold struct {
 	charge  *charge
 }
 
-// Of returns the partition and the key of the held charge.
-func (h *Hold) Of() (part int, key string) { return h.charge.part, h.charge.perKey.key.key }
+// of returns the partition and the key of the held charge.
+func (h *Hold) of() (part int, key string) { return h.charge.part, h.charge.perKey.key.key }
 
 // Refund idempotently releases a failed attempt's holds. A charge without other holds is refunded,
-// less refill (see Bucket.Refund), and its request ID becomes reusable. There is no refund after a
+// less refill (see Bucket.refund), and its request ID becomes reusable. There is no refund after a
 // reset, a limit change other than a quota's or window's amount, or a handoff (see Cancel).
 func (s *Store) Refund(now bucket.Instant, holds []Hold) {
 	for i := range holds {

@@ -28,7 +28,7 @@ func applyChange(s *Store, c *Change, late bool) error {
 // A resender decides how a lost change is sent again.
 type resender func(s *Store, c *Change)
 
-func resendAll(s *Store, c *Change) { s.Touch(c.Partition, c.Key, c.Replaces) }
+func resendAll(s *Store, c *Change) { s.touch(c.Partition, c.Key, c.Replaces) }
 
 // A lossyHistory is a random history of a holder's bucket of 20 tokens, and of the messages about it.
 type lossyHistory struct {
@@ -84,7 +84,7 @@ func (tr *historyPlayer) step(step string, cost int64) error {
 	case "freeze":
 		tr.holder.Freeze(0)
 		tr.holder.Hold(0)
-		tr.holder.TouchAll(0)
+		tr.holder.touchAll(0)
 		tr.late = true // the lost message reported that the debt was lowered
 	default:
 		err = tr.message(step)
@@ -189,7 +189,7 @@ func TestReplicaFindsBugs(t *testing.T) {
 		"never replaces":           {merge, resendAll},
 		"replaces in any order":    {replace, resendAll},
 		"loses changes":            {applyChange, func(*Store, *Change) {}},
-		"resends without Replaces": {applyChange, func(s *Store, c *Change) { s.Touch(0, c.Key, false) }},
+		"resends without Replaces": {applyChange, func(s *Store, c *Change) { s.touch(0, c.Key, false) }},
 	} {
 		t.Run(name, func(t *testing.T) {
 			for seed := range 10_000 {

@@ -30,7 +30,7 @@ type StoreConfig struct {
 	// Quotas, Sliding windows, and Fixed windows of an hour or more evict other buckets until they
 	// fill 15/16 of MaxKeys, and then each other. If Sync requests use the victim's limit, the new
 	// key gets ErrFull instead. Such a limit gets it sooner, at 15 times as many keys as there is
-	// room left. The records of Branch, Restore, SetUnknown and ScanPrevious are
+	// room left. The records of Branch, Restore, SetUnknown and scanPrevious are
 	// never evicted or counted, even in Stats.Keys. Banned keys are never evicted: see ErrBansFull.
 	MaxKeys int
 
@@ -51,12 +51,12 @@ type StoreConfig struct {
 	// or a policy. Unnamed ones count as one.
 	LimitKeys int
 
-	// MaxIDs is the maximum number of remembered request IDs. Default: 65,536. The oldest is dropped first. IDs of
-	// NewCostID have a separate maximum of MaxIDs / CostIDShare.
-	MaxIDs int
+	// maxIDs is the maximum number of remembered request IDs. Default: 65,536. The oldest is dropped first. IDs of
+	// NewCostID have a separate maximum of maxIDs / costIDShare.
+	maxIDs int
 
-	// IDAge is how long a request ID is remembered. Default: 2m.
-	IDAge time.Duration
+	// idAge is how long a request ID is remembered. Default: 2m.
+	idAge time.Duration
 
 	// MaxReservations bounds active reservations, about 300 bytes each. Default: 100,000. Further
 	// ones get ErrFull. As many ended ones are kept for two to twelve minutes, and as many expired
@@ -136,8 +136,8 @@ type Store struct {
 func NewStore(c StoreConfig) (*Store, error) {
 	c.Partitions = cmp.Or(c.Partitions, 16384)
 	c.MaxKeys = cmp.Or(c.MaxKeys, 10_000_000)
-	c.MaxIDs = cmp.Or(c.MaxIDs, 65_536)
-	c.IDAge = cmp.Or(c.IDAge, 2*time.Minute)
+	c.maxIDs = cmp.Or(c.maxIDs, 65_536)
+	c.idAge = cmp.Or(c.idAge, 2*time.Minute)
 	c.MaxReservations = cmp.Or(c.MaxReservations, 100_000)
 	if c.Epoch.IsZero() {
 		c.Epoch = time.Unix(0, 0)
@@ -149,12 +149,12 @@ func NewStore(c StoreConfig) (*Store, error) {
 		return nil, fmt.Errorf("bucket: MaxKeys is %d, expected 1 or more", c.MaxKeys)
 	case c.LimitKeys < 0:
 		return nil, fmt.Errorf("bucket: LimitKeys is %d, expected 1 or more, or 0 for unlimited", c.LimitKeys)
-	case c.MaxIDs < 1:
-		return nil, fmt.Errorf("bucket: MaxIDs is %d, expected 1 or more", c.MaxIDs)
+	case c.maxIDs < 1:
+		return nil, fmt.Errorf("bucket: maxIDs is %d, expected 1 or more", c.maxIDs)
 	case c.MaxReservations < 1:
 		return nil, fmt.Errorf("bucket: MaxReservations is %d, expected 1 or more", c.MaxReservations)
-	case c.IDAge < 0:
-		return nil, fmt.Errorf("bucket: IDAge is %v, expected more than 0", c.IDAge)
+	case c.idAge < 0:
+		return nil, fmt.Errorf("bucket: idAge is %v, expected more than 0", c.idAge)
 	}
 	width := widthFor(c.Partitions, c.MaxKeys)
 	n := (c.Partitions-1)>>width + 1
@@ -180,7 +180,7 @@ func NewStore(c StoreConfig) (*Store, error) {
 	s.attempts.Store(rand.Uint64())
 	s.cold.init()
 	s.plans.init(c.Epoch)
-	s.ids.init(c.MaxIDs, c.IDAge)
+	s.ids.init(c.maxIDs, c.idAge)
 	s.top = NewTop()
 	return s, nil
 }
@@ -212,7 +212,7 @@ func (s *Store) lockHeld(now bucket.Instant, part int) (*shard, bucket.Instant, 
 // an internal record. A key that starts empty (see SetCold) can be reset only after it has
 // requested tokens.
 //
-// Reset does not know the time, so call State first to keep a just-ended period for ScanPrevious.
+// Reset does not know the time, so call State first to keep a just-ended period for scanPrevious.
 func (s *Store) Reset(part int, key string) error {
 	if hasMarker(key) {
 		return bucket.CheckKey(key)

@@ -30,10 +30,10 @@ func (s *Store) Change(now bucket.Instant, part int, key, id string, lowers bool
 	return s.copyChange(now, part, key, copyOptions{ids: []string{id}, maxReserved: maxReservedPerChange(key), lowers: lowers})
 }
 
-// TakeChange is Change for a caller that calls Requeue on message loss. Changes then omits the
+// takeChange is Change for a caller that calls Requeue on message loss. Changes then omits the
 // bucket until it changes again. It still repeats unacknowledged reservations, and refunds, which a
 // replica may have to ignore if reordered.
-func (s *Store) TakeChange(now bucket.Instant, part int, key, id string, lowers bool) (c Change, ok bool) {
+func (s *Store) takeChange(now bucket.Instant, part int, key, id string, lowers bool) (c Change, ok bool) {
 	if !s.table.hasPartition(part) {
 		return Change{Partition: part}, false
 	}
@@ -45,7 +45,7 @@ func (s *Store) TakeChange(now bucket.Instant, part int, key, id string, lowers 
 		copyOptions{ids: []string{id}, maxReserved: maxReservedPerChange(key), lowers: lowers, dequeue: true})
 }
 
-// TakeChanges combines TakeChange and Parked for many requests of one key. ids has one entry,
+// TakeChanges combines takeChange and Parked for many requests of one key. ids has one entry,
 // possibly "", per request. The result is about 220 KiB at most, and covers the first count
 // requests, at least one.
 func (s *Store) TakeChanges(now bucket.Instant, part int, key string, ids []string, lowers bool) (all []Change, count int) {
@@ -95,7 +95,7 @@ type copyOptions struct {
 	ids         []string // of waiting requests; at most maxReserved/3
 	maxReserved int      // holds and reservations
 	lowers      bool
-	dequeue     bool // see TakeChange
+	dequeue     bool // see takeChange
 }
 
 // copyChange requires the shard lock.

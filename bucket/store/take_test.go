@@ -48,7 +48,7 @@ func TestDenyAll(t *testing.T) {
 
 func TestTakeDoesNotAllocate(t *testing.T) {
 	testtier.SkipUnderRace(t)
-	s := storeOf(t, StoreConfig{Partitions: 16, MaxIDs: 8})
+	s := storeOf(t, StoreConfig{Partitions: 16, maxIDs: 8})
 	rate := bucket.Limit{Tokens: 1000, Per: time.Second, Burst: 1000}
 	for _, c := range []struct {
 		name string

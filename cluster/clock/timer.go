@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// Never is the delay that stops a Timer.
-const Never time.Duration = math.MaxInt64
+// never is the delay that stops a Timer.
+const never time.Duration = math.MaxInt64
 
 // A Timer wakes one goroutine. Calls of Set and Close must not overlap, and Set must not follow Close.
 type Timer interface {
@@ -23,7 +23,7 @@ func NewTimer(hasRealSockets bool) Timer {
 			return t
 		}
 	}
-	return &runtimeTimer{timer: time.NewTimer(Never), closed: make(chan struct{})}
+	return &runtimeTimer{timer: time.NewTimer(never), closed: make(chan struct{})}
 }
 
 // A runtimeTimer is a timer of the Go runtime.
@@ -33,7 +33,7 @@ type runtimeTimer struct {
 }
 
 func (t *runtimeTimer) Set(delay time.Duration) {
-	if delay == Never {
+	if delay == never {
 		t.timer.Stop()
 		return
 	}

@@ -31,7 +31,7 @@ func newKernelTimer() (Timer, error) {
 
 func (t *kernelTimer) Set(delay time.Duration) {
 	var spec unix.ItimerSpec // zero stops the timer
-	if delay != Never {
+	if delay != never {
 		spec.Value = unix.NsecToTimespec(int64(max(delay, 1)))
 	}
 	_ = unix.TimerfdSettime(t.fd, 0, &spec, nil) // fails only for invalid arguments

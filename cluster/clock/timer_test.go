@@ -24,7 +24,7 @@ func TestTimer(t *testing.T) {
 			}
 			timer.Set(0)
 			time.Sleep(time.Millisecond)
-			timer.Set(Never)
+			timer.Set(never)
 			time.AfterFunc(5*time.Millisecond, timer.Close)
 			if timer.Wait() {
 				t.Error("a stopped timer fired")

@@ -7,29 +7,29 @@ import (
 	"github.com/noriahq/noria/cluster/internal/timing"
 )
 
-// Default intervals of core.Config: ticks, holder heartbeats (Heartbeat) and gateway heartbeats (GatewayHeartbeat).
+// Default intervals of core.Config: ticks, holder heartbeats (heartbeat) and gateway heartbeats (gatewayHeartbeat).
 const (
 	Tick             = timing.Tick
-	Heartbeat        = timing.Heartbeat
-	GatewayHeartbeat = timing.GatewayHeartbeat
+	heartbeat        = timing.Heartbeat
+	gatewayHeartbeat = timing.GatewayHeartbeat
 
-	// IdleHeartbeat replaces Heartbeat when idle.
-	IdleHeartbeat = timing.Fence / timing.HeartbeatsPerFence
+	// idleHeartbeat replaces heartbeat when idle.
+	idleHeartbeat = timing.Fence / timing.HeartbeatsPerFence
 )
 
 // Heartbeats returns a holder's maximum heartbeats per second, each with a response. Other messages replace some.
-func (f Fleet) Heartbeats() float64 { return perSecond(Heartbeat) * float64(f.Holders-1) }
+func (f Fleet) Heartbeats() float64 { return perSecond(heartbeat) * float64(f.Holders-1) }
 
 // HeartbeatsReceived returns the heartbeats per second that a holder receives, including from gateways.
 func (f Fleet) HeartbeatsReceived() float64 { return f.Heartbeats() + f.gatewayHeartbeatsPerHolder() }
 
 // IdleHeartbeats returns the heartbeats per second that an idle holder sends and receives.
 func (f Fleet) IdleHeartbeats() float64 {
-	return 2*perSecond(IdleHeartbeat)*float64(f.Holders-1) + f.gatewayHeartbeatsPerHolder()
+	return 2*perSecond(idleHeartbeat)*float64(f.Holders-1) + f.gatewayHeartbeatsPerHolder()
 }
 
 // GatewayHeartbeats returns a gateway's heartbeats per second.
-func (f Fleet) GatewayHeartbeats() float64 { return perSecond(GatewayHeartbeat) * float64(f.Holders) }
+func (f Fleet) GatewayHeartbeats() float64 { return perSecond(gatewayHeartbeat) * float64(f.Holders) }
 
 func (f Fleet) gatewayHeartbeatsPerHolder() float64 {
 	return f.GatewayHeartbeats() * float64(f.Gateways) / float64(f.Holders)
@@ -45,12 +45,12 @@ func (f Fleet) Changed() float64 {
 	return keys * -math.Expm1(-checks/keys)
 }
 
-// Heirs returns the number of nodes that keep replicas of one holder.
-func (f Fleet) Heirs() float64 {
+// heirs returns the number of nodes that keep replicas of one holder.
+func (f Fleet) heirs() float64 {
 	if f.Holders > 3 {
 		return 1
 	}
-	return expectedDistinct(float64(f.Holders-1), f.PartitionsOf())
+	return expectedDistinct(float64(f.Holders-1), f.partitionsOf())
 }
 
 // expectedDistinct is for random draws with replacement from a set of the given size.
@@ -66,7 +66,7 @@ func expectedDistinct(population, draws float64) float64 {
 
 // Replicas returns a holder's replication messages per second: at least one per tick and heir with changes.
 func (f Fleet) Replicas() float64 {
-	heirs := f.Heirs()
+	heirs := f.heirs()
 	if heirs == 0 {
 		return 0
 	}
@@ -86,7 +86,7 @@ const (
 // ReplicaBytes returns the bytes per second of Replicas.
 func (f Fleet) ReplicaBytes() float64 {
 	changed := f.Changed() * perSecond(Tick)
-	parcels := expectedDistinct(f.PartitionsOf(), f.Changed()) * perSecond(Tick)
+	parcels := expectedDistinct(f.partitionsOf(), f.Changed()) * perSecond(Tick)
 	return changed*(ChangeBytes+float64(f.KeyLen)) + parcels*ParcelBytes + f.Replicas()*(CoreMessageBytes+LimitBytes+EmptyResponseBytes)
 }
 
@@ -96,7 +96,7 @@ type Change struct {
 	Claims    float64 // claim messages, including rechecks of held partitions
 	Moved     float64 // partitions handed off
 	Filled    float64 // full replicas resent
-	MovedKeys float64 // buckets handed off
+	movedKeys float64 // buckets handed off
 	Bytes     float64 // of those buckets and the replicas
 	Wire      float64 // bytes of claims and responses
 	Within    float64 // seconds until a joining holder has its partitions
@@ -139,11 +139,11 @@ func (f Fleet) Leave() Change {
 // change assumes n holders, and that the average claim covers 1/sparse of all partitions.
 func (f Fleet) change(claims, n, sparse float64) Change {
 	p := float64(f.Partitions)
-	c := Change{Claims: claims, Moved: p / n, Filled: 2 * p / n, MovedKeys: f.Keys / n}
+	c := Change{Claims: claims, Moved: p / n, Filled: 2 * p / n, movedKeys: f.Keys / n}
 	if n == firstWithOneHeir {
 		c.Filled += p / n
 	}
-	c.Bytes = (c.MovedKeys + f.Keys*c.Filled/p) * (StateBytes + float64(f.KeyLen))
+	c.Bytes = (c.movedKeys + f.Keys*c.Filled/p) * (StateBytes + float64(f.KeyLen))
 	moved, held := float64(ClaimedBytes+PlaceBytes), float64(ClaimedBytes+PlaceBytes)
 	if sparse >= 64 {
 		moved++

@@ -38,38 +38,38 @@ const Ring = 16_384
 // Nodes returns the number of nodes.
 func (f Fleet) Nodes() int { return f.Holders + f.Gateways }
 
-// Links returns the number of links. Every node connects to every other holder.
-func (f Fleet) Links() int { return f.Holders * (f.Nodes() - 1) }
+// links returns the number of links. Every node connects to every other holder.
+func (f Fleet) links() int { return f.Holders * (f.Nodes() - 1) }
 
 // StreamsPerLink is the number of streams, and TCP connections, per link: for checks and for heartbeats.
 // Holders add one for replicas and handoffs. The sync check stream is not modeled.
 const StreamsPerLink = 2
 
 // Streams returns the cluster's stream count.
-func (f Fleet) Streams() int { return StreamsPerLink*f.Links() + f.Holders*(f.Holders-1) }
+func (f Fleet) Streams() int { return StreamsPerLink*f.links() + f.Holders*(f.Holders-1) }
 
-// HolderStreams returns a holder's inbound and outbound streams.
-func (f Fleet) HolderStreams() int { return StreamsPerLink*(f.Holders-1+f.Nodes()-1) + 2*(f.Holders-1) }
+// holderStreams returns a holder's inbound and outbound streams.
+func (f Fleet) holderStreams() int { return StreamsPerLink*(f.Holders-1+f.Nodes()-1) + 2*(f.Holders-1) }
 
-// GatewayStreams returns a gateway's streams, all outbound.
-func (f Fleet) GatewayStreams() int { return StreamsPerLink * f.Holders }
+// gatewayStreams returns a gateway's streams, all outbound.
+func (f Fleet) gatewayStreams() int { return StreamsPerLink * f.Holders }
 
-// Local returns the fraction of checks that arrive at their holder, ignoring leases and cached denials.
-func (f Fleet) Local() float64 { return 1 / float64(f.Nodes()) }
+// local returns the fraction of checks that arrive at their holder, ignoring leases and cached denials.
+func (f Fleet) local() float64 { return 1 / float64(f.Nodes()) }
 
-// Forwarded returns the forwarded checks per second.
-func (f Fleet) Forwarded() float64 { return f.Checks * (1 - f.Local()) }
+// forwarded returns the forwarded checks per second.
+func (f Fleet) forwarded() float64 { return f.Checks * (1 - f.local()) }
 
-// PartitionsOf returns the partitions per holder.
-func (f Fleet) PartitionsOf() float64 { return float64(f.Partitions) / float64(f.Holders) }
+// partitionsOf returns the partitions per holder.
+func (f Fleet) partitionsOf() float64 { return float64(f.Partitions) / float64(f.Holders) }
 
-// Tolerance is the largest accepted relative error of the estimates.
-const Tolerance = 0.2
+// tolerance is the largest accepted relative error of the estimates.
+const tolerance = 0.2
 
-// Near returns an error naming what unless the measurement got is within Tolerance of the estimate want.
+// Near returns an error naming what unless the measurement got is within tolerance of the estimate want.
 func Near(what string, got, want float64) error {
-	if math.IsNaN(got) || math.IsNaN(want) || math.Abs(got-want) > Tolerance*math.Abs(got) {
-		return fmt.Errorf("%s: counted %.6g, the model says %.6g: more than %.0f %% off", what, got, want, 100*Tolerance)
+	if math.IsNaN(got) || math.IsNaN(want) || math.Abs(got-want) > tolerance*math.Abs(got) {
+		return fmt.Errorf("%s: counted %.6g, the model says %.6g: more than %.0f %% off", what, got, want, 100*tolerance)
 	}
 	return nil
 }

@@ -6,7 +6,7 @@ import (
 	"pgregory.net/rapid"
 )
 
-// A Fleet describes a cluster, and its methods predict traffic: Links counts links, Heartbeats
+// A Fleet describes a cluster, and its methods predict traffic: links counts links, Heartbeats
 // heartbeats, and Filled the full replicas resent. A gateway is a node with no partitions and no
 // vote.
 
@@ -36,8 +36,8 @@ func TestWrongFormulasAreFound(t *testing.T) {
 	for what, v := range map[string][2]float64{
 		"every change is a message of its own":      {f.Replicas(), f.Checks / float64(f.Holders)},
 		"every check is a change":                   {f.Changed(), f.Checks / float64(f.Holders) * Tick.Seconds()},
-		"the mesh is full although there are roles": {float64(f.Links()), float64(f.Nodes() * (f.Nodes() - 1))},
-		"holders send heartbeats to gateways":       {f.Heartbeats(), perSecond(Heartbeat) * float64(f.Nodes()-1)},
+		"the mesh is full although there are roles": {float64(f.links()), float64(f.Nodes() * (f.Nodes() - 1))},
+		"holders send heartbeats to gateways":       {f.Heartbeats(), perSecond(heartbeat) * float64(f.Nodes()-1)},
 		"a join moves half of what is there":        {f.Join().Moved, float64(f.Partitions) / 2},
 		"only moved partitions are replicated":      {f.Join().Filled, f.Join().Moved},
 	} {
@@ -54,13 +54,13 @@ func TestBounds(t *testing.T) {
 			Keys: rapid.Float64Range(0, 1e9).Draw(t, "keys"), Checks: rapid.Float64Range(0, 1e7).Draw(t, "checks"), KeyLen: 16, NameLen: 28,
 		}
 		f.Active = rapid.Float64Range(0, f.Keys).Draw(t, "active")
-		if l := f.Local(); l <= 0 || l > 1 {
+		if l := f.local(); l <= 0 || l > 1 {
 			t.Errorf("%+v: %v of all checks are local", f, l)
 		}
 		if c := f.Changed(); c < 0 || c > f.Active || c > f.Checks/float64(f.Holders)*Tick.Seconds()*1.000001 {
 			t.Errorf("%+v: %v keys change in a tick", f, c)
 		}
-		if h := f.Heirs(); h < 0 || h > float64(f.Holders-1)+1e-9 {
+		if h := f.heirs(); h < 0 || h > float64(f.Holders-1)+1e-9 {
 			t.Errorf("%+v: %v heirs", f, h)
 		}
 		if f.Replicas() < 0 || f.ReplicaBytes() < 0 || f.Streams() < 0 {

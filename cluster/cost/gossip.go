@@ -9,9 +9,9 @@ import (
 
 // Settings of gossip, copied from package gossip.
 const (
-	ProbeInterval  = timing.ProbeInterval
-	PushPull       = 15 * time.Second
-	RetransmitMult = 8
+	probeInterval  = timing.ProbeInterval
+	pushPull       = 15 * time.Second
+	retransmitMult = 8
 )
 
 // Sizes in bytes, excluding UDP, IP and node names.
@@ -27,7 +27,7 @@ func (f Fleet) Packets() float64 {
 	if f.Nodes() < 2 {
 		return 0
 	}
-	return 2 * perSecond(ProbeInterval)
+	return 2 * perSecond(probeInterval)
 }
 
 // PacketBytes returns the bytes per second of Packets.
@@ -37,7 +37,7 @@ func (f Fleet) PacketBytes() float64 {
 
 // Exchanges returns the full syncs per second that a node starts. They slow down above 32 nodes.
 func (f Fleet) Exchanges() float64 {
-	n, every := float64(f.Nodes()), PushPull
+	n, every := float64(f.Nodes()), pushPull
 	if n > 32 {
 		every *= time.Duration(math.Ceil(math.Log2(n)-5)) + 1
 	}
@@ -49,7 +49,7 @@ func (f Fleet) ExchangeBytes() float64 {
 	return 2 * f.Exchanges() * float64(f.Nodes()) * (nodeBytes + 2*float64(f.NameLen))
 }
 
-// BroadcastBytes returns the most bytes that a node sends to broadcast one join or leave.
-func (f Fleet) BroadcastBytes() float64 {
-	return RetransmitMult * math.Ceil(math.Log10(float64(f.Nodes()+1))) * (aliveBytes + 2*float64(f.NameLen))
+// broadcastBytes returns the most bytes that a node sends to broadcast one join or leave.
+func (f Fleet) broadcastBytes() float64 {
+	return retransmitMult * math.Ceil(math.Log10(float64(f.Nodes()+1))) * (aliveBytes + 2*float64(f.NameLen))
 }

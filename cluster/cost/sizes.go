@@ -23,8 +23,8 @@ func (f Fleet) HeartbeatBytes() float64 {
 	return (f.Heartbeats() + f.HeartbeatsReceived()) * (CoreMessageBytes + EmptyResponseBytes + 2*statusBytes)
 }
 
-// CheckBytes returns a forwarded check's round-trip bytes, at batch checks per message.
-func (f Fleet) CheckBytes(batch float64) float64 {
+// checkBytes returns a forwarded check's round-trip bytes, at batch checks per message.
+func (f Fleet) checkBytes(batch float64) float64 {
 	return RequestBytes + float64(f.KeyLen) + DecisionBytes + 2*FrameBytes/batch
 }
 
@@ -56,13 +56,13 @@ const (
 // resident excludes the binary's pages.
 func resident(live float64) float64 { return headroom*live + processBytes }
 
-// HolderMemory returns a loaded holder's resident bytes, including replicas and streams.
-func (f Fleet) HolderMemory() float64 {
+// holderMemory returns a loaded holder's resident bytes, including replicas and streams.
+func (f Fleet) holderMemory() float64 {
 	keys := f.Keys / float64(f.Holders)
 	if f.Holders > 1 {
 		keys *= 2
 	}
-	return resident(keys*(BucketBytes+float64(f.KeyLen)) + float64(f.HolderStreams())*streamEndBytes + floorBytes + EmptyNodeBytes())
+	return resident(keys*(BucketBytes+float64(f.KeyLen)) + float64(f.holderStreams())*streamEndBytes + floorBytes + EmptyNodeBytes())
 }
 
 // EmptyNodeBytes returns the live heap of a node without keys, mainly partition state and tables.
@@ -71,5 +71,5 @@ func EmptyNodeBytes() float64 { return 4_700_000 }
 
 // GatewayMemory returns the resident bytes of a gateway under load.
 func (f Fleet) GatewayMemory() float64 {
-	return resident(float64(f.GatewayStreams())*streamEndBytes + floorBytes + EmptyNodeBytes())
+	return resident(float64(f.gatewayStreams())*streamEndBytes + floorBytes + EmptyNodeBytes())
 }

@@ -17,7 +17,7 @@ import (
 // The measurements are from README.md.
 func TestMemoryMatchesMeasurements(t *testing.T) {
 	for keys, measured := range map[float64]float64{1e6: 128e6, 1e7: 880e6} {
-		if err := Near(fmt.Sprintf("memory with %.0f keys", keys), measured, exampleCluster(3, 0, keys).HolderMemory()); err != nil {
+		if err := Near(fmt.Sprintf("memory with %.0f keys", keys), measured, exampleCluster(3, 0, keys).holderMemory()); err != nil {
 			t.Error(err)
 		}
 	}
@@ -42,7 +42,7 @@ func TestMemoryBetweenCollections(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	got, want := peakMemory()-empty, exampleCluster(1, 0, keys).HolderMemory()-exampleCluster(1, 0, 0).HolderMemory()
+	got, want := peakMemory()-empty, exampleCluster(1, 0, keys).holderMemory()-exampleCluster(1, 0, 0).holderMemory()
 	runtime.KeepAlive(s)
 	t.Logf("%d keys take %.0f bytes, the model says %.0f", keys, got, want)
 	if err := Near("memory of the keys", got, want); err != nil {

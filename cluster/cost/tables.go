@@ -48,8 +48,8 @@ func sizes() (all [][2]int) {
 	return append(all, [2]int{200, 0})
 }
 
-// Tables returns the tables of the manual by name.
-func Tables() map[string]string {
+// tables returns the tables of the manual by name.
+func tables() map[string]string {
 	all := map[string]string{}
 	for _, t := range []table{checksTable(), idleTable(), loadTable(), movesTable(), memoryTable()} {
 		all[t.name] = t.String()
@@ -67,8 +67,8 @@ func checksTable() table {
 	}
 	for _, s := range sizes() {
 		f := exampleCluster(s[0], s[1], 1e6)
-		t.addRow(sizeLabel(s), percent(f.Local()), percent(1-f.Local()), formatNumber(float64(f.Streams())),
-			formatNumber(float64(f.HolderStreams())), gatewayOnly(f, formatNumber(float64(f.GatewayStreams()))))
+		t.addRow(sizeLabel(s), percent(f.local()), percent(1-f.local()), formatNumber(float64(f.Streams())),
+			formatNumber(float64(f.holderStreams())), gatewayOnly(f, formatNumber(float64(f.gatewayStreams()))))
 	}
 	return t
 }
@@ -83,7 +83,7 @@ func idleTable() table {
 		t.addRow(sizeLabel(s), formatNumber(f.IdleHeartbeats()),
 			formatBytes(f.IdleHeartbeats()*(CoreMessageBytes+EmptyResponseBytes+2*statusBytes)),
 			gatewayOnly(f, formatNumber(f.GatewayHeartbeats())), formatNumber(f.Packets()), formatBytes(f.PacketBytes()),
-			formatBytes(f.ExchangeBytes()), formatBytes(f.BroadcastBytes()))
+			formatBytes(f.ExchangeBytes()), formatBytes(f.broadcastBytes()))
 	}
 	return t
 }
@@ -97,9 +97,9 @@ func loadTable() table {
 	}
 	for _, s := range sizes() {
 		f := exampleCluster(s[0], s[1], 1e8)
-		in := f.Forwarded() / float64(f.Holders)
+		in := f.forwarded() / float64(f.Holders)
 		t.addRow(sizeLabel(s), formatNumber(f.Changed()*perSecond(Tick)), formatNumber(f.Replicas()),
-			formatBytes(f.ReplicaBytes()), formatNumber(f.Heirs()), formatNumber(in), formatBytes(in*f.CheckBytes(1)))
+			formatBytes(f.ReplicaBytes()), formatNumber(f.heirs()), formatNumber(in), formatBytes(in*f.checkBytes(1)))
 	}
 	return t
 }
@@ -115,8 +115,8 @@ func movesTable() table {
 		for _, keys := range []float64{1e6, 1e8} {
 			f := exampleCluster(s[0], s[1], keys)
 			c := f.Join()
-			t.addRow(sizeLabel(s), formatNumber(keys), formatNumber(f.PartitionsOf()), formatNumber(c.Moved),
-				formatNumber(c.MovedKeys), formatBytes(c.Bytes), formatSeconds(c.Within), formatSeconds(c.Whole),
+			t.addRow(sizeLabel(s), formatNumber(keys), formatNumber(f.partitionsOf()), formatNumber(c.Moved),
+				formatNumber(c.movedKeys), formatBytes(c.Bytes), formatSeconds(c.Within), formatSeconds(c.Whole),
 				formatNumber(c.Claims), formatBytes(c.Wire))
 		}
 	}
@@ -128,7 +128,7 @@ func memoryTable() table {
 	for _, s := range sizes() {
 		cells := []string{sizeLabel(s)}
 		for _, keys := range []float64{1e6, 1e7, 1e8, 1e9} {
-			cells = append(cells, formatBytes(exampleCluster(s[0], s[1], keys).HolderMemory()))
+			cells = append(cells, formatBytes(exampleCluster(s[0], s[1], keys).holderMemory()))
 		}
 		f := exampleCluster(s[0], s[1], 1e6)
 		t.addRow(append(cells, gatewayOnly(f, formatBytes(f.GatewayMemory())))...)

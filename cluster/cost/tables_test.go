@@ -12,7 +12,7 @@ import (
 var update = flag.Bool("update", false, "rewrite the generated tables in the manual")
 
 func TestManualTablesMatchModel(t *testing.T) {
-	left := Tables()
+	left := tables()
 	checkPage(t, "README.md", left)
 	checkPage(t, "../../docs/tasks/sizing.md", left)
 	for name := range left {

@@ -110,7 +110,7 @@ func (g *Gossip) probeSeed(ctx context.Context, s *absentSeed) {
 		return
 	}
 	defer s.isConnected.Store(false)
-	greeting, cancel := context.WithTimeout(ctx, g.config.StreamTimeout)
+	greeting, cancel := context.WithTimeout(ctx, g.config.streamTimeout)
 	defer cancel()
 	who, _ := g.exchangeHandshakes(greeting, w, conn) // zero from a node with other keys, which joining reports
 	if !s.takeJoin(who, time.Now(), g.config.RejoinInterval) || hasRun(g.Members(), who.Name) {

@@ -74,7 +74,7 @@ func (g *Gossip) broadcast(ctx context.Context, announce func(timeout time.Durat
 }
 
 // pushDirectly exchanges the full state with up to directPeers members. It reports whether one exchange succeeded or
-// there is no other member. Each network step takes at most Config.StreamTimeout.
+// there is no other member. Each network step takes at most Config.streamTimeout.
 func (g *Gossip) pushDirectly(ctx context.Context) bool {
 	members := slices.DeleteFunc(g.View().Members, func(m Member) bool { return m.ID == g.config.ID })
 	rand.Shuffle(len(members), func(i, j int) { members[i], members[j] = members[j], members[i] })

@@ -107,15 +107,15 @@ type Config struct {
 	// GossipInterval is how often pending updates go to five nodes. Default: 50ms.
 	GossipInterval time.Duration
 
-	// SuspicionMult, at least 2, sets the suspicion timeout: SuspicionMult * ProbeInterval *
+	// suspicionMult, at least 2, sets the suspicion timeout: suspicionMult * ProbeInterval *
 	// log(cluster size). Smaller values cause more false positives. Default: 3.
-	SuspicionMult int
+	suspicionMult int
 
-	// PushPull is how often two nodes exchange their full state. Default: 15s.
-	PushPull time.Duration
+	// pushPull is how often two nodes exchange their full state. Default: 15s.
+	pushPull time.Duration
 
-	// StreamTimeout bounds connecting and each step of a state exchange. Default: 3s.
-	StreamTimeout time.Duration
+	// streamTimeout bounds connecting and each step of a state exchange. Default: 3s.
+	streamTimeout time.Duration
 
 	// RejoinInterval is how often the node retries one discovered address or missing member.
 	// Nothing else heals a network partition longer than a minute. Default: 10s.
@@ -186,10 +186,10 @@ func (c Config) withDefaults() Config {
 	c.ProbeInterval = cmp.Or(c.ProbeInterval, timing.ProbeInterval)
 	c.ProbeTimeout = cmp.Or(c.ProbeTimeout, timing.ProbeTimeout)
 	c.GossipInterval = cmp.Or(c.GossipInterval, 50*time.Millisecond)
-	c.PushPull = cmp.Or(c.PushPull, 15*time.Second)
-	c.StreamTimeout = cmp.Or(c.StreamTimeout, 3*time.Second)
+	c.pushPull = cmp.Or(c.pushPull, 15*time.Second)
+	c.streamTimeout = cmp.Or(c.streamTimeout, 3*time.Second)
 	c.RejoinInterval = cmp.Or(c.RejoinInterval, 10*time.Second)
-	c.SuspicionMult = cmp.Or(c.SuspicionMult, timing.SuspicionMult)
+	c.suspicionMult = cmp.Or(c.suspicionMult, timing.SuspicionMult)
 	c.Bind = cmp.Or(c.Bind, "127.0.0.1:7946")
 	c.Program, _, _ = strings.Cut(c.Program[:min(len(c.Program), maxProgram)], "\n")
 	if c.Boot == 0 {
@@ -210,8 +210,8 @@ func (c Config) checkTimings() error {
 		{"probe interval", c.ProbeInterval, time.Hour},
 		{"probe timeout", c.ProbeTimeout, c.ProbeInterval - 1},
 		{"gossip interval", c.GossipInterval, time.Hour},
-		{"push-pull interval", c.PushPull, time.Hour},
-		{"stream timeout", c.StreamTimeout, time.Hour},
+		{"push-pull interval", c.pushPull, time.Hour},
+		{"stream timeout", c.streamTimeout, time.Hour},
 		{"rejoin interval", c.RejoinInterval, 24 * time.Hour},
 	} {
 		if d.value == Never && d.name == "rejoin interval" {
@@ -221,8 +221,8 @@ func (c Config) checkTimings() error {
 			return fmt.Errorf("%s %v: expected 1ms to %v", d.name, d.value, d.to)
 		}
 	}
-	if c.SuspicionMult < 2 || c.SuspicionMult > 100 {
-		return fmt.Errorf("suspicion multiplier %d: expected 2 to 100", c.SuspicionMult)
+	if c.suspicionMult < 2 || c.suspicionMult > 100 {
+		return fmt.Errorf("suspicion multiplier %d: expected 2 to 100", c.suspicionMult)
 	}
 	return nil
 }
@@ -278,7 +278,7 @@ func (c Config) clientAddr() string {
 
 // memberlist returns memberlist's configuration, without delegates. It departs from the defaults:
 //   - Compression is off: packets fit without it, and it would dominate the cost.
-//   - RetransmitMult is 8. With 4, 1% of changes missed one of five nodes until the next push-pull;
+//   - retransmitMult is 8. With 4, 1% of changes missed one of five nodes until the next push-pull;
 //     with 8, none of 7,000 did.
 //   - Updates go to five nodes every 50 ms, because a node that stalled for a second has under 500
 //     ms to refute suspicion. Among ten nodes, none of 2,000 stalls caused a false positive,
@@ -293,8 +293,8 @@ func (c Config) memberlist() *memberlist.Config {
 	m := memberlist.DefaultLANConfig()
 	m.Name = nameOf(c.ID, c.Boot)
 	m.ProbeInterval, m.ProbeTimeout = c.ProbeInterval, c.ProbeTimeout
-	m.GossipInterval, m.PushPullInterval = c.GossipInterval, c.PushPull
-	m.SuspicionMult, m.TCPTimeout = c.SuspicionMult, c.StreamTimeout
+	m.GossipInterval, m.PushPullInterval = c.GossipInterval, c.pushPull
+	m.SuspicionMult, m.TCPTimeout = c.suspicionMult, c.streamTimeout
 	m.EnableCompression, m.RetransmitMult, m.AwarenessMaxMultiplier, m.GossipNodes = false, 8, WorstScore+1, 5
 	m.GossipToTheDeadTime = 3 * time.Second
 	m.SecretKey, m.GossipVerifyOutgoing, m.GossipVerifyIncoming = c.SecretKey, c.encrypts(), c.requiresEncryption()

@@ -36,7 +36,7 @@ func TestNewRejectsInvalidConfig(t *testing.T) {
 		{func(c *Config) { c.Settle = time.Second }, "settle 1s: expected 1ms to 500ms"},
 		{func(c *Config) { c.ProbeTimeout = time.Second }, "probe timeout 1s: expected 1ms to 349.999999ms"},
 		{func(c *Config) { c.GossipInterval = -1 }, "gossip interval -1ns: expected 1ms to 1h0m0s"},
-		{func(c *Config) { c.SuspicionMult = 1 }, "suspicion multiplier 1: expected 2 to 100"},
+		{func(c *Config) { c.suspicionMult = 1 }, "suspicion multiplier 1: expected 2 to 100"},
 	} {
 		config := Config{ID: "a", PeerAddr: "10.0.0.1:7947"}
 		c.change(&config)

@@ -40,7 +40,7 @@ const (
 var errNoHandshake = errors.New("no introduction")
 
 func (g *Gossip) requestHandshake(ctx context.Context, w *joinTransport, addr string) (handshake, error) {
-	ctx, cancel := context.WithTimeout(ctx, g.config.StreamTimeout)
+	ctx, cancel := context.WithTimeout(ctx, g.config.streamTimeout)
 	defer cancel()
 	conn, err := w.dial(ctx, addr)
 	if err != nil {

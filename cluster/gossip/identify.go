@@ -24,7 +24,7 @@ const (
 )
 
 // Identify returns the run (process lifetime) of the node at addr, an IP:port, without joining it.
-// It blocks for up to Config.StreamTimeout to connect. Then it calls onAccept, and blocks for up to
+// It blocks for up to Config.streamTimeout to connect. Then it calls onAccept, and blocks for up to
 // 13 s more.
 //
 // The error wraps ErrSilent if the connection stays open for 12 s without a response. Other errors
@@ -34,7 +34,7 @@ func (g *Gossip) Identify(ctx context.Context, addr string, onAccept func()) (id
 	if err != nil {
 		return "", 0, err
 	}
-	dialing, cancel := context.WithTimeout(ctx, g.config.StreamTimeout)
+	dialing, cancel := context.WithTimeout(ctx, g.config.streamTimeout)
 	defer cancel()
 	conn, err := w.dial(dialing, addr)
 	if err != nil {

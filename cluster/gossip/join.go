@@ -171,7 +171,7 @@ func resolveSeed(ctx context.Context, seed string) ([]string, error) {
 }
 
 func (g *Gossip) joinAddr(ctx context.Context, addr string) error {
-	return g.joinAddrWithin(ctx, addr, g.config.StreamTimeout)
+	return g.joinAddrWithin(ctx, addr, g.config.streamTimeout)
 }
 
 // joinAddrWithin allows responseWait for each step after connecting.
@@ -245,7 +245,7 @@ func (g *Gossip) explainNetwork(err error) error {
 	var late interface{ Timeout() bool }
 	switch {
 	case errors.As(err, &late) && late.Timeout():
-		return fmt.Errorf("no response within %v: %w", g.config.StreamTimeout, err)
+		return fmt.Errorf("no response within %v: %w", g.config.streamTimeout, err)
 	case errors.Is(err, io.EOF), errors.Is(err, syscall.ECONNRESET), errors.Is(err, syscall.EPIPE): // timing decides which
 		return fmt.Errorf("connection closed without a response; is it a gossip address? %w", err)
 	case errors.Is(err, context.Canceled), errors.Is(err, net.ErrClosed): // the caller's ctx has not ended, so Run must have ended

@@ -175,14 +175,14 @@ func (g *Gossip) retryMissing(ctx context.Context) {
 }
 
 // Rejoin tries all absent seeds and missing members concurrently, instead of one per
-// Config.RejoinInterval. It blocks for up to Config.StreamTimeout after calling Config.Find. View then
+// Config.RejoinInterval. It blocks for up to Config.streamTimeout after calling Config.Find. View then
 // lists any members that it found.
 func (g *Gossip) Rejoin(ctx context.Context) {
 	if g.waitStarted(ctx) != nil {
 		return
 	}
 	g.refreshFound(ctx)
-	ctx, cancel := context.WithTimeout(ctx, g.config.StreamTimeout)
+	ctx, cancel := context.WithTimeout(ctx, g.config.streamTimeout)
 	defer cancel()
 	var tasks sync.WaitGroup
 	for _, addr := range g.missingAddrs(g.seeds.all()) {

@@ -55,13 +55,13 @@ type tables struct {
 
 func newTables() *tables { return new(tables) }
 
-type leaseSet [Ways]atomic.Pointer[Lease]
+type leaseSet [ways]atomic.Pointer[Lease]
 
 const (
 	leaseSets = 1 << 11
 
-	// Ways is the number of entries per set.
-	Ways = 8
+	// ways is the number of entries per set.
+	ways = 8
 )
 
 // A Lease holds one key's borrowed tokens.
@@ -99,15 +99,15 @@ func New(holders Holders, sampleEvery uint64, onSample func(key string)) *Borrow
 	}
 }
 
-// SetOf returns the set index for hash h. It uses high bits, because low bits select the partition.
-func SetOf(h uint64) uint64 { return h >> 40 % leaseSets }
+// setOf returns the set index for hash h. It uses high bits, because low bits select the partition.
+func setOf(h uint64) uint64 { return h >> 40 % leaseSets }
 
 // Find returns the lease for key, whose hash is h, or nil.
 func (b *Borrower) Find(h uint64, key string) *Lease {
 	if b.count.Load() == 0 {
 		return nil
 	}
-	return b.tables().sets[SetOf(h)].find(h, key)
+	return b.tables().sets[setOf(h)].find(h, key)
 }
 
 func (s *leaseSet) find(h uint64, key string) *Lease {
@@ -210,7 +210,7 @@ func (b *Borrower) Record(now bucket.Instant, h uint64, p ring.Partition, r *buc
 	}
 	t := b.tables()
 	count := t.hotKeys.add(now, h)
-	if s := &t.sets[SetOf(h)]; count < hotChecks || s.find(h, r.Key) != nil || s.isFull() {
+	if s := &t.sets[setOf(h)]; count < hotChecks || s.find(h, r.Key) != nil || s.isFull() {
 		return
 	}
 	plan := b.plan.Load()
@@ -232,7 +232,7 @@ func (b *Borrower) Record(now bucket.Instant, h uint64, p ring.Partition, r *buc
 func (b *Borrower) add(l *Lease) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	s := &b.tables().sets[SetOf(l.hash)]
+	s := &b.tables().sets[setOf(l.hash)]
 	if s.find(l.hash, l.request.Key) != nil {
 		return false
 	}
@@ -252,7 +252,7 @@ func (b *Borrower) add(l *Lease) bool {
 func (b *Borrower) remove(l *Lease) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	s := &b.tables().sets[SetOf(l.hash)]
+	s := &b.tables().sets[setOf(l.hash)]
 	for i := range s {
 		s[i].CompareAndSwap(l, nil)
 	}

@@ -27,8 +27,8 @@ type Config struct {
 	// Charge lowers a bucket to the level that an upstream reports. If it is nil, the scheduler
 	// follows only the upstream's limits and pauses.
 	Charge func(ctx context.Context, r bucket.Request) error
-	// CheckLimit returns an error if calls must not use l. It may be nil.
-	CheckLimit func(l *bucket.Limit) error
+	// checkLimit returns an error if calls must not use l. It may be nil.
+	checkLimit func(l *bucket.Limit) error
 
 	Logger  *slog.Logger // nil discards
 	Network Network      // nil orders only the calls of this process

@@ -28,7 +28,7 @@ const (
 // Wait blocks until check allows c at one of its turns, and returns that Turn. It calls check in
 // the caller's goroutine, and returns nil, nil if check denies c without Rejoin.
 //
-// An error is a *RejectedError, that of ctx, check or Config.CheckLimit, or one of package bucket's
+// An error is a *RejectedError, that of ctx, check or Config.checkLimit, or one of package bucket's
 // for an invalid call. A limit with a ban is invalid.
 func (s *Service) Wait(ctx context.Context, c Call, check Check) (*Turn, error) {
 	return s.WaitAt(ctx, c, anywhere(check))
@@ -42,7 +42,7 @@ func anywhere(check Check) CheckAt {
 
 // WaitAt is Wait for a call with Upstreams.
 func (s *Service) WaitAt(ctx context.Context, c Call, check CheckAt) (*Turn, error) {
-	if err := c.normalize(s.config.CheckLimit); err != nil {
+	if err := c.normalize(s.config.checkLimit); err != nil {
 		return nil, fmt.Errorf("scheduler %q: %w", c.Name, err)
 	}
 	age := min(max(c.Age, 0), longestWait)

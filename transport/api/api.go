@@ -22,8 +22,8 @@ const MaxChecks = 1000
 // maximum-length keys.
 const MaxBody = 1 << 20
 
-// MaxName is the maximum length of a limit's name in a check, in bytes.
-const MaxName = 64
+// maxName is the maximum length of a limit's name in a check, in bytes.
+const maxName = 64
 
 // NoHold is the MaxHold that disables response delays.
 const NoHold time.Duration = -1
@@ -35,14 +35,14 @@ type Config struct {
 	// NoHold for none.
 	MaxHold time.Duration
 
-	// MaxHeld limits the number of delayed responses, which cost a few kilobytes each. Further
+	// maxHeld limits the number of delayed responses, which cost a few kilobytes each. Further
 	// callers must wait themselves. Default: 10,000.
-	MaxHeld int
+	maxHeld int
 
-	// MaxInFlight limits the concurrent checks, and so the memory, of one StreamChecks stream. At
+	// maxInFlight limits the concurrent checks, and so the memory, of one StreamChecks stream. At
 	// the limit the server stops reading. Default and minimum: MaxChecks. Checks waiting for an
-	// unresponsive holder stop counting after 50 ms, up to MaxHeld across all streams.
-	MaxInFlight int
+	// unresponsive holder stop counting after 50 ms, up to maxHeld across all streams.
+	maxInFlight int
 
 	// Stopping is closed to drain the server: delayed responses are sent immediately, streams
 	// accept no more requests, and health checks return NOT_SERVING. Unary calls are still served.
@@ -72,10 +72,10 @@ type Config struct {
 
 func (c Config) withDefaults() Config {
 	c.MaxHold = cmp.Or(c.MaxHold, 30*time.Second)
-	if c.MaxHeld <= 0 {
-		c.MaxHeld = 10_000
+	if c.maxHeld <= 0 {
+		c.maxHeld = 10_000
 	}
-	c.MaxInFlight = max(c.MaxInFlight, MaxChecks)
+	c.maxInFlight = max(c.maxInFlight, MaxChecks)
 	if c.Log == nil {
 		c.Log = slog.New(slog.DiscardHandler)
 	}

@@ -109,8 +109,8 @@ func validReserve(at checkIndex, r *bucket.Request, text string) error {
 }
 
 func validName(at checkIndex, name string) error {
-	if len(name) > MaxName {
-		return fmt.Errorf("%w: %s has %d bytes; expected at most %d", failure.ErrRequest, at.fieldName("name"), len(name), MaxName)
+	if len(name) > maxName {
+		return fmt.Errorf("%w: %s has %d bytes; expected at most %d", failure.ErrRequest, at.fieldName("name"), len(name), maxName)
 	}
 	return nil
 }

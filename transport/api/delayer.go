@@ -19,7 +19,7 @@ type delayer struct {
 }
 
 func newDelayer(c Config) *delayer {
-	return &delayer{maxDelay: c.MaxHold, held: make(chan struct{}, c.MaxHeld), stopping: c.Stopping}
+	return &delayer{maxDelay: c.MaxHold, held: make(chan struct{}, c.maxHeld), stopping: c.Stopping}
 }
 
 // wait blocks for delay and returns the part that the caller must still wait, which is nonzero if

@@ -46,7 +46,7 @@ func TestDelayerWait(t *testing.T) {
 
 func TestDelayerEnforcesMaxHeld(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		delayer := newDelayer(Config{MaxHeld: 2}.withDefaults())
+		delayer := newDelayer(Config{maxHeld: 2}.withDefaults())
 		for range 2 {
 			go delayer.wait(t.Context(), time.Second)
 		}

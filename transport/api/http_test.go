@@ -176,7 +176,7 @@ func TestHTTPAcceptsBoundaryValues(t *testing.T) {
 		`{"key":"k","limit":"1/s","cost":-0}`,
 		`{"key":"\"\\\/\b\f\n\r\t\u0041\u00e9\uD83D\uDE00","limit":"1\/s"}`,
 		`{"k\u0065y":"k","limit":"1/s"}`,
-		`{"key":"k","limit":"1/s","name":"` + strings.Repeat("n", MaxName) + `","id":"` + strings.Repeat("i", bucket.MaxID) + `"}`,
+		`{"key":"k","limit":"1/s","name":"` + strings.Repeat("n", maxName) + `","id":"` + strings.Repeat("i", bucket.MaxID) + `"}`,
 		`{"checks":[` + strings.Join(checks, ",") + `]}`,
 	} {
 		if w := post(NewHTTP(newFake(t), Config{}), PathCheck, body); w.Code != http.StatusOK {

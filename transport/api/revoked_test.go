@@ -63,7 +63,7 @@ func TestStreamOfRemovedToken(t *testing.T) {
 				if took := time.Since(began); status.Code(err) != codes.Unauthenticated || took > 10*time.Second {
 					t.Errorf("the stream ended with %v after %v, want UNAUTHENTICATED within 10s", err, took)
 				}
-				if undecided := len(stream.Trailer().Get(RestUndecided)) > 0; undecided == held {
+				if undecided := len(stream.Trailer().Get(restUndecided)) > 0; undecided == held {
 					t.Errorf("RestUndecided is set: %v, with a delayed response: %v", undecided, held)
 				}
 			})

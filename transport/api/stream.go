@@ -40,9 +40,9 @@ type stream struct {
 	batches   atomic.Bool // the client batches requests, so it accepts batched responses
 }
 
-// RestUndecided is the trailer of a stream ended by shutdown or token revocation. It means that
+// restUndecided is the trailer of a stream ended by shutdown or token revocation. It means that
 // requests without a response were not processed.
-const RestUndecided = "noria-rest-undecided"
+const restUndecided = "noria-rest-undecided"
 
 // StreamChecks implements pb.NoriaServer.
 func (s *service) StreamChecks(rpc pb.Noria_StreamChecksServer) error {
@@ -58,7 +58,7 @@ func (s *service) StreamChecks(rpc pb.Noria_StreamChecksServer) error {
 	close(st.responses)
 	werr := <-written
 	if early && werr == nil {
-		rpc.SetTrailer(metadata.Pairs(RestUndecided, "1"))
+		rpc.SetTrailer(metadata.Pairs(restUndecided, "1"))
 	}
 	if err == nil {
 		err = werr

@@ -199,11 +199,11 @@ func (s *slowLimiter) Check(ctx context.Context, r bucket.Request) (bucket.Decis
 	return s.fake.Check(ctx, r)
 }
 
-// A stream processes at most MaxInFlight checks, plus MaxHeld parked ones.
+// A stream processes at most maxInFlight checks, plus maxHeld parked ones.
 func TestStreamInFlight(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &slowLimiter{fake: newFake(t)}
-		conn, _ := serve(t, s, Config{MaxInFlight: 1200, MaxHeld: 100})
+		conn, _ := serve(t, s, Config{maxInFlight: 1200, maxHeld: 100})
 		stream, err := pb.NewNoriaClient(conn).StreamChecks(t.Context())
 		if err != nil {
 			t.Fatal(err)
@@ -227,11 +227,11 @@ func TestStreamInFlight(t *testing.T) {
 	})
 }
 
-// Sync checks that fill MaxInFlight do not delay a plain check behind them.
+// Sync checks that fill maxInFlight do not delay a plain check behind them.
 func TestStreamParksSyncChecks(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := &slowLimiter{fake: newFake(t)}
-		conn, _ := serve(t, s, Config{MaxInFlight: MaxChecks})
+		conn, _ := serve(t, s, Config{maxInFlight: MaxChecks})
 		stream, err := pb.NewNoriaClient(conn).StreamChecks(t.Context())
 		if err != nil {
 			t.Fatal(err)
@@ -255,7 +255,7 @@ func TestStreamParksSyncChecks(t *testing.T) {
 func TestStreamClientThatNeverReads(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFake(t)
-		conn, _ := serve(t, f, Config{MaxHeld: 50})
+		conn, _ := serve(t, f, Config{maxHeld: 50})
 		ctx, cancel := context.WithCancel(t.Context())
 		stream, err := pb.NewNoriaClient(conn).StreamChecks(ctx)
 		if err != nil {

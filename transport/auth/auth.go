@@ -75,8 +75,8 @@ type Config struct {
 	// Meter counts what the calls to Limiter do not show. Default: nothing is counted.
 	Meter capability.Meter
 
-	// MaxHold is the longest that a queued request stays open. A route may set a shorter time. Default: 30s.
-	MaxHold time.Duration
+	// maxHold is the longest that a queued request stays open. A route may set a shorter time. Default: 30s.
+	maxHold time.Duration
 
 	// Logger receives internal errors, and warnings about untrusted proxies and missing headers.
 	// Default: discard.
@@ -88,8 +88,8 @@ type Config struct {
 
 func (c Config) withDefaults() Config {
 	c.Meter = capability.MeterOr(c.Meter, c.Limiter)
-	if c.MaxHold <= 0 {
-		c.MaxHold = 30 * time.Second
+	if c.maxHold <= 0 {
+		c.maxHold = 30 * time.Second
 	}
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)
@@ -184,7 +184,7 @@ func (h *Handler) decide(header http.Header, r *http.Request, custom *policy.Rej
 	q.NeedsCredentials = addsGuards(routing.Exact, named.route) && routing.Exact.DenyAnonymous
 	_ = q.Identify(rules.Version, route, orig.attributes(routing), orig.withCredentials(r)) // the verdict has both errors
 	_ = q.Resolve(r.Context())
-	rejection, err = q.Verdict.Decide(r.Context(), h.config.Limiter, h.config.MaxHold)
+	rejection, err = q.Verdict.Decide(r.Context(), h.config.Limiter, h.config.maxHold)
 	if err != nil {
 		if rejection = problem.NoRoomForBan(err, q.Verdict.HasBan()); rejection != nil {
 			rejection.Status = denied // proxies may fail open on 503

@@ -203,7 +203,7 @@ func (s *session) run(w *nodeConn) {
 	}
 }
 
-// restUndecided (api.RestUndecided) is a trailer confirming that requests without a response were
+// restUndecided (api.restUndecided) is a trailer confirming that requests without a response were
 // not processed.
 const restUndecided = "noria-rest-undecided"
 
