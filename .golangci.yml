@@ -39,6 +39,7 @@ linters:
     - ineffassign
     - intrange
     - makezero
+    - modernize
     - nolintlint
     - perfsprint
     - predeclared
