@@ -74,7 +74,7 @@ func (f Floor[T]) includes(a, b *Copy[T]) bool {
 	return f.includesWithinTerm(&a.Description, &b.Description)
 }
 
-// isWithin reports whether a copy with that Base has all of d.
+// isWithin reports whether a copy whose Base is base has all of d.
 func (d *Description[T]) isWithin(base Version[T]) bool {
 	return Era(base.Term) == Era(d.Last.Term) && d.Last.atMost().Compare(base) <= 0 && (base == d.Last || !d.hasUnreplicated())
 }
@@ -95,13 +95,14 @@ func (f Floor[T]) includesWithinTerm(a, b *Description[T]) bool {
 	return a.Full.Seq == Final || a.Full == b.Full || f.IsFull(a) && !f.IsComplete(b)
 }
 
-// predatesLossOf applies law 6. Versions are not enough: in a split brain, a lower term keeps serving.
+// predatesLossOf reports whether c is older than the copy that o has lost (law 6 in doc.go).
+// Versions are not enough: in a split brain, a lower term keeps serving.
 func (c *Copy[T]) predatesLossOf(o *Copy[T]) bool {
 	return c.Exists() && o.Loss.hasVersion() && (Version[T]{c.Term(), c.FullSeq()}).Compare(o.Loss.Version) < 0 &&
 		(c.ServedUntil == 0 || c.ServedUntil < o.Loss.Since)
 }
 
-// endsLossOf applies law 5.
+// endsLossOf reports whether c has the version that o has lost (law 5).
 func (c *Copy[T]) endsLossOf(o *Copy[T]) bool {
 	lost := o.Loss.Version
 	if !o.Loss.hasVersion() { // only a later holder can know that it has ended

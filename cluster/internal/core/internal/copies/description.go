@@ -12,7 +12,8 @@ type Term interface{ ~uint64 }
 // EraBits is the number of a term's low bits, which count holders within an era.
 const EraBits = 15
 
-// Era returns the upper bits of term.
+// Era returns the upper bits of term. Within an era, each holder inherits all that was replicated
+// at lower terms.
 func Era[T Term](term T) T { return term >> EraBits }
 
 // Sequence numbers with a fixed meaning. 0 is unknown.
@@ -86,7 +87,8 @@ func (d Description[T]) IsFinal() bool {
 	return d.FullSeq() == Final && (!d.IsFromDisk || d.Last.Seq == Final)
 }
 
-// hasUnreplicated applies law 3.
+// hasUnreplicated reports whether d may have changes that its holder never replicated (law 3 in
+// doc.go).
 func (d *Description[T]) hasUnreplicated() bool { return d.Last.Seq == Final && !d.IsFromDisk }
 
 // Base returns the version up to which the copy has every change, or zero.
@@ -113,7 +115,7 @@ func (d *Description[T]) with(o *Description[T]) Description[T] {
 	}
 }
 
-// A Loss is the mark of a cold start. The zero value means none.
+// A Loss marks a cold start: a failover without a complete copy. The zero value means none.
 type Loss[T Term] struct {
 	IsCold bool
 	Since  bucket.Instant

@@ -104,7 +104,8 @@ func (s *Stored[T]) restore(now bucket.Instant, c *Contents) {
 	_ = s.Store.ImportIDs(now, s.Partition, c.IDs)
 }
 
-// Outdate applies law 6 to s, which must be frozen.
+// Outdate drops the rates and sliding windows of s, because it predates a loss (law 6 in doc.go). s
+// must be frozen.
 func (s *Stored[T]) Outdate(now bucket.Instant) {
 	s.Store.DropRates(s.Partition)
 	states := s.Store.Export(now, s.Partition)
@@ -119,7 +120,8 @@ func (c *Contents) outdate() {
 	c.States = store.MarkOutdated(c.States)
 }
 
-// dropRetried applies law 7.
+// dropRetried drops the keys of a fenced holder's copy whose requests its successor may have
+// retried (law 7).
 func (s *Stored[T]) dropRetried(now bucket.Instant, other *Copy[T], c *Contents) {
 	switch {
 	case other.isSucceededBy(&s.Copy), other.isConfirmedIn(&s.Copy):

@@ -11,15 +11,15 @@ import (
 )
 
 // This file tracks members outside the gossip view, and when they stop counting toward the quorum.
-// An Incarnation is one process lifetime of a member, and "the set" is the agreed voter set. A protected voter
-// has a disk, in a cluster that has had three voters; it counts even after its exit. doc.go has the
-// numbered rules.
+// An Incarnation is one process lifetime of a member, and "the set" is the agreed voter set. A
+// protected voter has a disk, in a cluster that has had three voters; it counts even after its
+// exit. A holder's fence is the deadline at which it stops serving. doc.go has the numbered rules.
 
 func (t *Table) forgetAfter() time.Duration { return cmp.Or(t.config.Forget, timing.ForgetAfter) }
 
-// MarkMissing records incarnations that a peer or the journal reports missing. Their voters also
-// vote here until a set is agreed. The earliest time wins, or mutual reports would keep a record
-// alive.
+// MarkMissing records incarnations that a peer or the journal reports missing. If areVoters, they
+// also count as voters here until a set is agreed. The earliest time wins, or mutual reports would
+// keep a record alive.
 func (t *Table) MarkMissing(now bucket.Instant, incarnations []Incarnation, areVoters bool) {
 	isChanged := false
 	for _, r := range incarnations {
@@ -114,7 +114,8 @@ func (t *Table) end(now bucket.Instant, to state, incarnations []Incarnation) {
 	}
 }
 
-// distrustGateways discards their reports, which may predate the admission of further holders.
+// distrustGateways discards the gateways' reports of which holders they see, which may predate the
+// admission of further holders.
 func (t *Table) distrustGateways() {
 	for _, m := range t.roster.all {
 		m.sawHolders = false

@@ -55,7 +55,8 @@ func (e *Electorate) votes(m *member) bool {
 // IsInView reports whether the present holders are a quorum.
 func (e *Electorate) IsInView() bool { return e.isQuorum(func(*member) bool { return true }) }
 
-// IsEvenSplit reports whether the view has exactly half of the voters, and the other half cannot have a later set.
+// IsEvenSplit reports whether the view has exactly half of the voters, and the other half cannot
+// have a later set.
 func (e *Electorate) IsEvenSplit() bool {
 	return e.Size() > 0 && 2*e.Seen() == e.Size() && !slices.ContainsFunc(e.table.holders, (*member).hasAccepted)
 }

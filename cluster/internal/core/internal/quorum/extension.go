@@ -10,13 +10,14 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// A node whose heartbeats take long would keep losing its quorum, so it extends its fence (rule 11).
-// It requests a length in its status, and uses it once every voter has acknowledged the request.
+// A node whose heartbeats take long would keep losing its quorum, so it extends its fence, the time
+// for which it serves after a quorum last heard it (rule 11 in doc.go). It requests a length in its
+// status, and uses it once every voter has acknowledged the request.
 //
 // A node that knows of a member's extension waits for that long after the member's last
-// acknowledgment by a quorum (lastack.go). So it covers for the others, which may have restarted, or
-// rolled back to a release without extensions. In case all of them restart, each saves the longest
-// extension before acknowledging it.
+// acknowledgment by a quorum (lastack.go). Its wait also protects the other nodes, which may have
+// restarted, or rolled back to a release without extensions. In case all of them restart, each
+// saves the longest extension before acknowledging it.
 
 const (
 	// fenceRoundTrips is the fewest round trips that a fence must last. It is also the margin for jitter.
@@ -37,7 +38,7 @@ const (
 // A fenceStatus is the part of a status about extensions. It is zero while there are none.
 type fenceStatus struct {
 	requested time.Duration // 0 for Config.Fence
-	request   uint64        // numbers the sender's requests; 0 if requested is
+	request   uint64        // numbers the sender's requests; 0 if requested is 0
 	acked     uint64        // the receiver's request that the sender honors
 	longest   time.Duration // the longest extension that the sender knows of, except its own
 	extended  memberFilter  // the members that have those extensions
@@ -55,7 +56,7 @@ func filterOf(id ring.Member) memberFilter {
 
 func (f memberFilter) mayHave(id ring.Member) bool { return filterOf(id)&^f == 0 }
 
-// An extension is the state of this node's own fence.
+// An extension is the state of this node's request for a longer fence.
 type extension struct {
 	measured    time.Duration // what the round trips need; 0 for Config.Fence
 	anticipated time.Duration // see Fences.Anticipate

@@ -8,10 +8,10 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// An extended fence ends one extension after the last acknowledgment by a quorum (rule 11). No single
-// node knows that time, because a member that one node cannot hear may still reach the others. So
-// each voter reports its own last acknowledgment, and the reports of most voters bound it. They say
-// nothing about views, so a change of view does not move the bound.
+// An extended fence ends one extension after the last acknowledgment by a quorum (extension.go). No
+// single node knows that time, because a member that one node cannot hear may still reach the
+// others. So each voter reports its own last acknowledgment, and the reports of most voters bound
+// it. They say nothing about views, so a change of view does not move the bound.
 //
 // Those voters overlap every quorum of their set and its predecessor. For earlier sets, the bound is
 // carried forward at each change, and new voters take it from their peers.
@@ -21,8 +21,8 @@ import (
 // reportFor exceeds the time by which one node may drop a member before the others.
 const reportFor = 15 * time.Second
 
-// maxUnasked keeps heartbeats small while a large cluster restarts. A new holder that lacks a report
-// waits a whole fence.
+// maxUnasked limits unsolicited reports, to keep heartbeats small while a large cluster restarts. A
+// new holder that lacks a report waits a whole fence.
 const maxUnasked = 8
 
 // An ackReport says when its sender last acknowledged a member, that is, responded to it as a holder.
@@ -67,8 +67,9 @@ func (f *Fences) inheritFences() {
 	}
 }
 
-// reportsFor returns the reports on the quiet members, and on those that to is waiting for. A new
-// holder waits for all absent voters. It gets their reports unasked, before its admission changes the set.
+// reportsFor returns the reports on the quiet members (see isQuiet), and on those that the
+// recipient, to, is waiting for. A new holder waits for all absent voters. It gets their reports
+// unasked, before its admission changes the set.
 func (f *Fences) reportsFor(to *member) (reports []ackReport) {
 	ageOf := func(at bucket.Instant) time.Duration { return min(max(f.advancedAt.Sub(at), 0), maxReportedFence) }
 	for _, m := range f.quiet {

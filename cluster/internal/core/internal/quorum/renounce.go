@@ -7,16 +7,17 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// Removal from the set needs a quorum, which slow nodes may lack until the leavers are gone. A leaver
-// can then renounce its vote (rule 12).
+// Removal from the set needs a quorum, which slow nodes may lack until the leavers are gone. A
+// leaver (a draining node) can then renounce its vote: give it up without consensus (rule 12 in
+// doc.go).
 
 // Renounce gives up this leaving node's vote, and reports whether it has done so. It does not if
 // the node has been removed, or if the staying voters would be no quorum anyway, so that they may
-// need its next run.
+// need its next incarnation.
 //
 // From then on the node counts as having lost its disk, even if it has none, because it keeps
-// responding while some members have forgotten it. Once IsSaved, so does its next run, and the
-// others may be told.
+// responding while some members have forgotten it. Once IsSaved, so does its next incarnation, and
+// the others may be told.
 func (a *Agreement) Renounce(now bucket.Instant) bool {
 	t := a.table
 	s := &t.self.status
@@ -119,7 +120,8 @@ func (t *Table) hasRunningAbsentee() bool {
 	return false
 }
 
-// HasSilentStayer reports whether a holder that was not leaving has recently become silent.
+// HasSilentStayer reports whether a holder that was not leaving has recently disappeared without
+// evidence of its exit.
 func (t *Table) HasSilentStayer(now bucket.Instant) bool {
 	isSilentStayer := func(m *member) bool { return m.isSilent(now) && !m.isLeaving() && now.Sub(m.since) < maxDrain }
 	return slices.ContainsFunc(t.voters, isSilentStayer) || slices.ContainsFunc(t.missingNonVoters, isSilentStayer)

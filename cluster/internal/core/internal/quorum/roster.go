@@ -36,7 +36,7 @@ const (
 	states
 )
 
-// An Incarnation is one process lifetime of an absent member.
+// An Incarnation is one process lifetime of a member, usually an absent one.
 type Incarnation struct {
 	ID   ring.Member
 	Boot uint64
@@ -81,7 +81,7 @@ type contact struct {
 	confirmedAt  bucket.Instant // send time of the last message whose response counts
 	heardAt      bucket.Instant // last response or gateway heartbeat; initially its appearance
 	hasHeartbeat bool           // from a gateway
-	sawHolders   bool           // in one, its view had the same holders
+	sawHolders   bool           // in such a heartbeat, its view had the same holders
 	isRetired    bool           // a voter that restarted as a permanent gateway
 	hasJoined    bool           // reported as admitted
 	inherits     bool           // its previous incarnation voted
@@ -93,7 +93,7 @@ type contact struct {
 
 func (m *member) isHolder() bool { return m.state == present && !m.Gateway }
 
-// run rounds the duration up, so that relaying never shrinks it.
+// run returns m's Incarnation. It rounds the duration up, so that relaying never shrinks it.
 func (m *member) run(now bucket.Instant) Incarnation {
 	return Incarnation{m.ID, m.Boot, now.Sub(m.since).Truncate(time.Millisecond) + time.Millisecond}
 }

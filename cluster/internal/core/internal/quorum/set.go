@@ -36,7 +36,7 @@ type Set struct {
 	Down   Voter   // the stepped-down holder, not necessarily a voter, or zero
 }
 
-// IsOpen reports whether all holders count: see rule 8.
+// IsOpen reports whether all holders count: see rule 8 in doc.go.
 func (s *Set) IsOpen() bool { return len(s.Voters) == 0 }
 
 func (s *Set) search(id ring.Member) (int, bool) {

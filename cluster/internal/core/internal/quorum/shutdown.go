@@ -20,7 +20,7 @@ const (
 	maxShutdownWait = 10 * time.Second
 )
 
-// A Shutdown distinguishes a full-cluster stop from a scale-down: see rule 10.
+// A Shutdown distinguishes a full-cluster stop from a scale-down: see rule 10 in doc.go.
 type Shutdown struct {
 	agreement *Agreement
 	hasBegun  bool

@@ -12,11 +12,12 @@ import (
 // have its buckets.
 
 const (
-	// maxDrain is how long a holder that has disappeared is expected to be draining, or waited for by
-	// one that is. It exceeds the usual drain timeouts.
+	// maxDrain is how long a holder that has disappeared may still be draining, and how long a
+	// draining holder waits for it. It exceeds the usual drain timeouts.
 	maxDrain = time.Minute
 
-	// returnFences is how long others need to tell a holder that is back which of its copies they lack.
+	// returnFences times Fences.Timeout is how long others need to tell a holder that is back which
+	// of its copies they lack.
 	returnFences = 2
 )
 
@@ -87,8 +88,8 @@ func (t *Table) Silence(now bucket.Instant, viewsAgree bool) (since bucket.Insta
 // HasSilence reports whether the last call of Silence found one.
 func (t *Table) HasSilence() bool { return t.silence.isActive }
 
-// advanceReturn ends a return once every holder has reported its copies. However slow it is, that
-// holds for a response to a late enough message.
+// advanceReturn ends a return once every holder has reported its copies. A holder has done so,
+// however slow it is, once it responds to a message sent late enough.
 func (s *silence) advanceReturn(now bucket.Instant, t *Table, viewsAgree bool) {
 	toldAt := s.returnedAt + bucket.Instant(returnFences*t.fences.Timeout())
 	switch {

@@ -69,7 +69,8 @@ func NewTable(c Config) *Table {
 }
 
 // Join makes this node await admission, because the cluster is running or it was a gateway. Earlier
-// responses are discarded, and so is a return from silence: the holders know better when that ended.
+// responses are discarded, and so is the record of silent holders' return (silence.go): the holders
+// know better when that ended.
 func (t *Table) Join(now bucket.Instant) {
 	t.self.presumed = false
 	t.silence.endReturn()
