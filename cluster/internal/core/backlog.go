@@ -10,8 +10,8 @@ import (
 )
 
 // A step is one call into the Core, such as a Tick or the handling of a message. A long step delays
-// heartbeats. One step may find thousands of orphans or released replicas, so it processes only
-// some and leaves the rest to later Ticks.
+// heartbeats. One step may find thousands of orphans (partitions without a holder) or released
+// replicas, so it processes only some and leaves the rest to later Ticks.
 
 // Per-step bucket limits, checked between partitions. Each takes about 2 ms. A request for an
 // orphan waits about ten steps, because every failover message waits for one.
@@ -27,6 +27,7 @@ const partitionOverhead = 8
 // orphanSteps is the number of Ticks per Config.Tick while orphans wait.
 const orphanSteps = 20
 
+// A backlog tracks the work that a step has deferred, and which partitions to process first.
 type backlog struct {
 	parts []partition
 

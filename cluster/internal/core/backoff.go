@@ -13,6 +13,7 @@ import (
 // maxDoublings caps the backoff at Config.Retry << maxDoublings.
 const maxDoublings = 4
 
+// A backoff is the retry state for one member.
 type backoff struct {
 	failures int            // consecutive lost handoffs, replicas or releases; concurrent ones count once
 	failedAt bucket.Instant // when the last failure was detected
@@ -46,6 +47,7 @@ func (m *member) isFailing() bool { return m.backoff.failures > 1 }
 // probeChanges limits a Tick's changes while no member is acknowledging, since they would only be requeued.
 const probeChanges = 64
 
+// changesToTake returns the most changes that this Tick may take for replication.
 func (n *Core) changesToTake() int {
 	mayConfirm := func(m *member) bool { return m == nil || !m.isBusy() && !m.isFailing() }
 	if n.Journal != nil { // it needs every change, whatever the heirs do

@@ -26,10 +26,11 @@ type SyncChange struct {
 	term Term // at the first call of Keeper
 }
 
-// Keeper returns the member that keeps the replica and must acknowledge c. It returns "" if no
-// other member can hold partitions, or if an acknowledged handoff included c. The
-// handoff's receiver is the keeper until a quorum knows of it. ok is false, permanently, if another
-// node may have served the partition without c.
+// Keeper returns the member that keeps the replica and must acknowledge c: the heir or, until that
+// has a full replica, the former heir or holder. It returns "" if no other member can hold
+// partitions, or if an acknowledged handoff included c. The handoff's receiver is the keeper until
+// a quorum knows of it. ok is false, permanently, if another node may have served the partition
+// without c.
 //
 // The caller must have exclusive access to n.
 func (c *SyncChange) Keeper(n *Core) (keeper ring.Member, ok bool) {
@@ -49,8 +50,8 @@ func (c *SyncChange) Keeper(n *Core) (keeper ring.Member, ok bool) {
 }
 
 // A Batch groups sync changes with the same keeper into one journal record and one message. The
-// caller sends Out and passes the result to Done. Until then, Ticks skip the keys that have holds
-// or reservations in it.
+// caller sends Out and passes the result to Core.Done. Until then, Ticks skip the keys that have
+// holds (refundable charges) or reservations in it.
 type Batch struct {
 	Out Envelope // Msg is nil without a keeper
 	Has []bool   // whether each change fit; the first always does
@@ -85,7 +86,8 @@ func (r *Reply) Confirms(p ring.Partition) bool {
 	return r != nil && r.Known && !slices.Contains(r.unconfirmed, p) && placeOf(r.DeposedBy, p) == nil
 }
 
-// deferChanges applies to the keys with holds or reservations in msg, which may be nil.
+// deferChanges sets whether Ticks skip the keys with holds or reservations in msg, which may be
+// nil.
 func deferChanges(store *store.Store, msg *Message, on bool) {
 	if msg == nil {
 		return

@@ -7,9 +7,9 @@ import (
 	"github.com/noriahq/noria/cluster/internal/core/internal/copies"
 )
 
-// A blindSpot is a stall of this node, during which a quorum may have replaced its copies (rule 19).
-// Normally one of that quorum tells it afterward. If they all exit first, nobody knows whether the
-// copies are outdated.
+// A blindSpot is a stall of this node, during which a quorum may have replaced its copies (rule 19
+// in doc.go). Normally one of that quorum tells it afterward. If they all exit first, nobody knows
+// whether the copies are outdated.
 //
 // A node that ran but heard nobody keeps trusting its copies, because that is how failed hosts look.
 type blindSpot struct {
@@ -18,10 +18,11 @@ type blindSpot struct {
 	unheard  []Incarnation // the voters that ran before the stall and have not responded since; nil unless a quorum
 	quorum   int
 	forced   uint64 // of the voter set before the stall
-	ownTerms []Term // of each partition's buckets during the stall. Their sender vouches for later ones
+	ownTerms []Term // of each partition's buckets during the stall. The sender of later buckets vouches for them
 }
 
-// noticeBlindSpot must precede every change of the voters.
+// noticeBlindSpot begins a blind spot if this node has not run for Config.Fence. It must precede
+// every change of the voters.
 func (n *Core) noticeBlindSpot(now bucket.Instant) {
 	b := &n.blindSpot
 	before := b.activeAt
@@ -88,8 +89,9 @@ func (b *blindSpot) isOutlived(n *Core) bool {
 	return isOutlived
 }
 
-// distrustOutlivedCopies raises the watermarks above the copies that may be outdated. A failover then
-// needs a newer copy, or starts cold. It must precede every report and use of those copies.
+// distrustOutlivedCopies raises the watermarks (see versionFloor) above the copies that may be
+// outdated. A failover then needs a newer copy, or treats the buckets as lost. It must precede
+// every report and use of those copies.
 func (n *Core) distrustOutlivedCopies() {
 	ownTerms := n.blindSpot.ownTerms
 	if !n.blindSpot.isOutlived(n) {

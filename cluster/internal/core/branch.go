@@ -15,9 +15,10 @@ import (
 // A branch is a stretch of a partition's history whose spend is counted separately, because another
 // node may be spending from the same buckets.
 //
-// A node branches a partition's history unless it has all spend so far and no other node
-// can continue from it. A branch starts an era, unless a quorum has all that was replicated to it: see
-// startOrphan. Other copies then merge atomically, so that their spend is summed: see store.Store.Branch.
+// A node branches a partition's history unless it has all spend so far and no other node can
+// continue from it. A branch starts an era (see Term.era), unless a quorum has all that was
+// replicated to it: see startOrphan. Other copies then merge atomically, so that their spend is
+// summed: see store.Store.Branch.
 
 // A minority records that this node may be serving without a true quorum. The others may then spend
 // independently, across a network partition or after a restart.
@@ -27,7 +28,8 @@ type minority struct {
 	since    bucket.Instant       // the last exclusion, or when this node last lacked partitions
 	term     Term                 // at which held partitions continue on a new branch, or 0
 
-	// separated has those dropped by the last minorities. They may still be serving, and split again.
+	// separated has the holders that earlier minorities dropped. They may still be serving, and
+	// split again.
 	separated      []ring.Member
 	separatedUntil bucket.Instant
 
@@ -41,9 +43,10 @@ type minority struct {
 const minorityFences = 4
 
 // onExcluded handles a voter's exclusion without consensus. Without a quorum of the recent voters,
-// this node branches the partitions that it starts. The excluded ones may start this node's partitions
-// without a branch, so it branches those too. Even half of the voters can, as a quorum of a smaller
-// set, but a single voter cannot. A needless branch would use up one of a quota's few shares.
+// this node branches the partitions that it starts. The excluded ones may start this node's
+// partitions without a branch, so it branches those too. Even half of the voters can, as a quorum
+// of a smaller set, but a single voter cannot. A needless branch would use up one of a quota's few
+// per-branch spend records (store.Lineage.Shares).
 func (n *Core) onExcluded(now bucket.Instant, id ring.Member) {
 	m := &n.minority
 	for was := range m.dropped {
@@ -70,7 +73,8 @@ func (n *Core) onExcluded(now bucket.Instant, id ring.Member) {
 	}
 }
 
-// branchHeld branches one step's worth of the held partitions that a minority has yet to.
+// branchHeld branches the held partitions that still need it in a minority, up to the limit per
+// step (backlog.go).
 func (n *Core) branchHeld(now bucket.Instant) {
 	b := &n.backlog
 	if !b.hasBranches && n.minority.term == 0 {
@@ -147,7 +151,8 @@ func (n *Core) lacksEra(p int, term Term) bool {
 	return q.term.era() > max(term, q.saved().get().Term()).era()
 }
 
-// eraChoices is among how many of its own eras a node picks, in case the others know different holders.
+// eraChoices is the number of candidate eras from which a node's name selects one. That makes a
+// collision unlikely if the others know different holders.
 const eraChoices = 64
 
 // uniqueEra returns an era at or after era that no other holder, even a missing one, would choose.

@@ -9,7 +9,8 @@ import (
 )
 
 // A claim requests this node's target partitions from all members, one round at a time. A member
-// that has one hands it off (handoff.go). A partition that nobody has is an orphan (failover.go).
+// that has one hands it off (handoff.go). A partition that nobody has is an orphan (failover.go). A
+// recheck is a round for partitions that this node already holds, which finds duplicates.
 type claim struct {
 	round          uint64           // 0 between rounds
 	wanted         []int            // ascending
@@ -28,7 +29,7 @@ type claim struct {
 	arrived        []int  // partitions that received stale buckets this round
 	agreedEpoch    uint64 // the last view whose convergence triggered claimEarly
 	hasShownFences bool   // a conclusive round has shown that all missing members are fenced
-	asksAll        bool   // unlike a recheck
+	asksAll        bool   // the round queries all members, which a recheck may not
 
 	hasDuplicates bool // two members may have had one partition since the last full recheck
 }
@@ -216,8 +217,8 @@ func (n *Core) onClaim(m *member, msg *Message) []PartitionInfo {
 	return places
 }
 
-// statusFor tells m whether this node will hand p off (WillHandOff), has or expects it but will not hand
-// it off (WillKeep), or neither (NotHeld).
+// statusFor tells m whether this node will hand p off (WillHandOff), has or expects it but will not
+// hand it off (WillKeep), or neither (NotHeld).
 func (n *Core) statusFor(m *member, p int) Status {
 	q := &n.parts[p]
 	isTarget := n.rings.targetOf(p) == m
@@ -281,7 +282,7 @@ func (n *Core) onClaimReply(now bucket.Instant, m *member, msg *Message, r *Repl
 	n.claimEarly(now)
 }
 
-// recordPlace records m's status for wanted[i].
+// recordPlace records m's PartitionInfo for wanted[i].
 func (n *Core) recordPlace(now bucket.Instant, m *member, i int, at *PartitionInfo, reports map[ring.Partition]replicaReport) {
 	c := &n.claim
 	p := c.wanted[i]

@@ -13,7 +13,8 @@ import (
 
 // Config configures a Core. Self, Boot, Store, Replicas and Partitions are required.
 type Config struct {
-	// Self and Boot identify this node and its incarnation, or run. Boot increases with each restart.
+	// Self and Boot identify this node and its incarnation, or process lifetime. Boot increases
+	// with each restart.
 	Self ring.Member
 	Boot uint64
 
@@ -21,13 +22,13 @@ type Config struct {
 	// nodes may serve degraded responses.
 	Gateway bool
 
-	// Store has the partitions that this node holds. All start frozen.
+	// Store has the partitions that this node holds. All start frozen: they reject requests.
 	Store *store.Store
 
 	// Replicas has the replicas of other nodes' partitions. All stay frozen.
 	Replicas *store.Store
 
-	// Saved, if not nil, receives an earlier run's state from Load. It stays frozen, and is
+	// Saved, if not nil, receives an earlier incarnation's state from Load. It stays frozen, and is
 	// released once fully merged.
 	Saved *store.Store
 
@@ -41,8 +42,8 @@ type Config struct {
 
 	// SaveVoters, if not nil, receives the voter set and this node's vote, replacing earlier
 	// records. It must not block or call the Core. Call VotersSaved once the record is durable, and
-	// pass the last one to the next run as Voters. A journaling node without a valid record needs
-	// admission.
+	// pass the last one to the next incarnation as Voters. A journaling node without a valid record
+	// needs admission.
 	SaveVoters func(record []byte, seq uint64)
 	Voters     []byte
 
@@ -83,7 +84,8 @@ type Config struct {
 	// interval is Fence/5.
 	Heartbeat time.Duration
 
-	// GatewayHeartbeat is the interval of gateway heartbeats and of missing-gateway reports. Default: 1s.
+	// GatewayHeartbeat is the interval of gateway heartbeats and of missing-gateway reports.
+	// Default: 1s.
 	GatewayHeartbeat time.Duration
 
 	// Fence is how long a node keeps serving without reaching a quorum. If it differs between nodes,
@@ -94,11 +96,12 @@ type Config struct {
 	// Retry is the initial backoff for claims and unacknowledged messages. Default: 50ms.
 	Retry time.Duration
 
-	// MayBootstrap lets this node bootstrap without waiting for BootstrapWait. Others wait so that two nodes
-	// that have met only each other do not start a second cluster.
+	// MayBootstrap lets this node bootstrap without the delay of BootstrapWait. Others wait so that
+	// two nodes that have met only each other do not start a second cluster.
 	MayBootstrap bool
 
-	// BootstrapWait is how long a view must last before this node bootstraps never-held partitions. Default: 2s.
+	// BootstrapWait is how long a view must last before this node bootstraps never-held partitions.
+	// Default: 2s.
 	BootstrapWait time.Duration
 
 	// MoveRate limits full replicas and handoffs, in bytes per second. Default: 4 MiB. Unserved

@@ -34,7 +34,7 @@ type Core struct {
 	agreement   *quorum.Agreement
 	shutdown    *quorum.Shutdown
 	reporter    reporter       // adds membership information to messages
-	isPromoted  bool           // was a gateway in this run
+	isPromoted  bool           // this incarnation began as a gateway
 	nonMemberAt bucket.Instant // last message from outside the view
 
 	saved        savedStore // buckets from disk, until merged
@@ -45,7 +45,7 @@ type Core struct {
 	upgradeEpoch   uint64 // of the view in which Upgrade last marked a partition
 
 	assemblies assemblies              // full replicas, and saved or evacuated copies, that are still arriving
-	returned   map[int][]partitionCopy // by cold partition: the copies merged so far
+	returned   map[int][]partitionCopy // by partition with lost buckets: the copies merged so far
 
 	recorder  recorder // writes the journal
 	restart   restart
@@ -79,7 +79,7 @@ type Core struct {
 	takeovers []Takeover   // since the last call of Takeovers
 }
 
-// Envelope is an outgoing message.
+// An Envelope is an outgoing message.
 type Envelope struct {
 	To   ring.Member
 	Boot uint64 // the recipient's incarnation
@@ -90,7 +90,7 @@ type Envelope struct {
 	uncounted  bool              // excluded from member.inflight
 	formerOnly bool              // the next heir still needs these changes
 	notices    *awaitedNotice    // handoffs that a quorum must know of to confirm a Batch
-	withheld   *[]ring.Partition // whose changes a Batch omits, so that they are retried; Envelope must stay comparable
+	withheld   *[]ring.Partition // partitions that a Batch omits, to be retried; a pointer keeps Envelope comparable
 
 	queryRound uint64 // of a query-only claim: see queueMessage
 }
@@ -169,8 +169,8 @@ func (n *Core) Outbox() []Envelope {
 	return out
 }
 
-// Decides reports whether this node may serve its partitions at now. Like WakeIfIdle, it wakes an idle Core,
-// whose Ticks then notice even a short stall. It is safe for concurrent use.
+// Decides reports whether this node may serve its partitions at now. Like WakeIfIdle, it wakes an
+// idle Core, whose Ticks then notice even a short stall. It is safe for concurrent use.
 func (n *Core) Decides(now bucket.Instant) bool {
 	return int64(now) < n.fence.fastUntil.Load() || n.fence.decidesSlow(now)
 }
@@ -181,7 +181,8 @@ func (n *Core) DecidesQuietly(now bucket.Instant) bool {
 	return n.fence.isDeciding(now) && !n.fence.isLate(now)
 }
 
-// IsLate reports whether this node has probably stalled: see Config.StallAfter. It is safe for concurrent use.
+// IsLate reports whether this node has probably stalled: see Config.StallAfter. It is safe for
+// concurrent use.
 func (n *Core) IsLate(now bucket.Instant) bool { return n.fence.isLate(now) }
 
 // IsDeciding is Decides without WakeIfIdle, for read-only callers.
@@ -193,10 +194,12 @@ func (n *Core) Holder(p ring.Partition) (ring.Member, Term) {
 	return m.name(), term
 }
 
-// MarkSavedLost records that the saved state is unreadable, so partitions that start empty count as lost.
+// MarkSavedLost records that the saved state is unreadable, so partitions that start empty count as
+// lost.
 func (n *Core) MarkSavedLost() { n.saved.isLost = true }
 
-// RecordRedirect records a redirect for p: the holder that another node named, or "", and the highest term it knows.
+// RecordRedirect records a redirect for p: the holder that another node named, or "", and the
+// highest term it knows.
 func (n *Core) RecordRedirect(p ring.Partition, holder ring.Member, term Term) {
 	q := &n.parts[p]
 	if q.state != absent || term < q.term || term > maxTerm {

@@ -116,7 +116,7 @@ func (n *Core) isValid(msg *Message) bool {
 // Done records the reply to a message from Outbox, or nil if there was none.
 func (n *Core) Done(now bucket.Instant, o Envelope, r *Reply) {
 	n.checkFence(now)
-	if o.Msg == nil { // from Copy, if there is nothing to send
+	if o.Msg == nil { // from Core.Copy, if there is nothing to send
 		return
 	}
 	if o.Msg.Kind == Replicate && !o.uncounted {
@@ -222,4 +222,5 @@ func (n *Core) learnReply(now bucket.Instant, m *member, o Envelope, r *Reply) {
 	}
 }
 
+// isBulky reports whether messages of kind k count toward member.bulk.
 func isBulky(k Kind) bool { return k == Handoff || k == Replicate || k == Merge }

@@ -4,8 +4,8 @@
 // A [Core] is a deterministic state machine without goroutines, clock or network. Package cluster
 // and the simulator drive it alike:
 //
-//	c.View(now, view)               // on a membership change (view.go)
-//	c.Tick(now)                     // periodically (tick.go)
+//	c.View(now, view)                  // on a membership change (view.go)
+//	c.Tick(now)                        // periodically (tick.go)
 //	reply := c.Receive(now, from, msg) // on a message (dispatch.go)
 //	for _, out := range c.Outbox() {
 //		// Send out.Msg to out.To, then call c.Done(now, out, reply), with nil on failure.
@@ -13,7 +13,11 @@
 //
 // The ring names each partition's target, the node that should hold it. The target becomes the
 // holder by a handoff or a failover. partition.go has the states: absent, holding, sending and
-// stale. A transition resets whole groups of fields, which the files partition_*.go define.
+// stale. A state change resets whole groups of fields, which the files partition_*.go define.
+//
+// A view is the membership as one node sees it. A node's own buckets are frozen while it does not
+// serve them, and stale if it may also have lost ownership. A sync change is one that must be
+// replicated before its request gets a response.
 //
 // # Handoff
 //

@@ -7,9 +7,10 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// Ownership needs a quorum, but data does not (rule 18). A leaving node that cannot hand off sends
-// its copies to a staying member, which need not share its view or be a holder yet. That member
-// keeps them as saved buckets, which a failover finds, or which it offers to their holder.
+// Ownership needs a quorum, but data does not (rule 18 in doc.go). A leaving node that cannot hand
+// off sends its copies to a staying member, which need not share its view or be a holder yet. That
+// member keeps them as saved buckets (savedCopy), which a failover finds, or which it offers to
+// their holder.
 
 // An Evacuation is the sender's side. It requires exclusive access to the Core.
 type Evacuation struct{ core *Core }
@@ -40,8 +41,9 @@ func (e Evacuation) Progress() (handedOff uint64, held int) {
 	return e.core.stats.counts.Moved[HandedOver], e.core.held
 }
 
-// Remaining returns the partitions whose copies here may have spend that no staying member has. It
-// also returns how many come first, because no staying heir or live holder has another copy.
+// Remaining returns the partitions whose copies here may have spend that no staying member has.
+// Those without another copy at a staying heir or live holder come first, and unreplicated is their
+// count.
 func (e Evacuation) Remaining() (all []ring.Partition, unreplicated int) {
 	var replicated []ring.Partition
 	for p := range e.core.parts {
@@ -77,7 +79,7 @@ func (e Evacuation) Abandon(now bucket.Instant) []ring.Partition {
 	return all[:unreplicated+len(replicated)]
 }
 
-// maxEvacuationMessages is when Pack stops, so that it delays no heartbeat.
+// maxEvacuationMessages is the message count at which Pack stops, so that it delays no heartbeat.
 const maxEvacuationMessages = 16
 
 // Pack stops serving permanently, and returns the messages for the first partitions of queue, and
@@ -175,7 +177,7 @@ func (e Evacuation) onEvacuation(now bucket.Instant, from ring.Member, msg *Mess
 	r.Known = true
 	defer n.fence.endIdle()
 	defer n.updateFence(now) // reports the copies together with the resignation
-	if msg.resigns {         // behind its copies
+	if msg.resigns {         // sent after its copies
 		n.blindSpot.onInformed(now, Incarnation{ID: from, Boot: msg.Boot})
 		n.agreement.OnRenounced(now, from, msg.Boot, msg.Quorum)
 	}

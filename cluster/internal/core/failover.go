@@ -9,8 +9,9 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// This file restarts orphans. Their target starts from the newest replica or from saved buckets. If
-// no copy is complete and has reached the watermark, the partition starts cold.
+// This file fails over orphans, the partitions that no member has. Their target starts from the
+// newest replica or from saved buckets (savedCopy). If no copy is complete, with every confirmed
+// change, the partition starts cold: its usage is lost.
 
 // concludeRound begins failover once all members have responded to a claim. A partition is an
 // orphan if all share one view and none has it. This node first merges every replica of the last
@@ -71,7 +72,7 @@ func (n *Core) concludeRound(now bucket.Instant) {
 // that replied early may then have acknowledged it again, before it was ever fenced. The round only
 // proves that it was fenced before the next one.
 func (n *Core) isPremature(now bucket.Instant) bool {
-	updateRecovery(n, now) // notices a silence
+	updateRecovery(n, now) // notices holders that are absent without evidence of an exit
 	return n.claim.beganEarly || n.roster.HasSilence() && !n.claim.hasShownFences
 }
 
@@ -80,9 +81,9 @@ func (n *Core) mayStartOrphans(now bucket.Instant) bool {
 	return !n.roster.OthersMayDecide(now) && n.voters.IsInView() && n.IsDeciding(now)
 }
 
-// startOrphans starts one step's worth of orphans, awaited ones first. Deferring the rest is safe:
-// nobody else starts a partition while its target responds to claims, and a view change or fencing
-// clears the list.
+// startOrphans starts orphans up to the limit per step (backlog.go), awaited ones first. Deferring
+// the rest is safe: nobody else starts a partition while its target responds to claims, and a view
+// change or fencing clears the list.
 func (n *Core) startOrphans(now bucket.Instant) {
 	c, b := &n.claim, &n.backlog
 	if !n.mayStartOrphans(now) {
@@ -171,7 +172,7 @@ func (n *Core) ObserveAllHeld() {
 func (q *partition) newestTerm() Term { return max(q.frozen().get().Term(), q.replica.get().Term()) }
 
 // startOrphan makes this node the holder of p, using its local copies. If they may lack spend, it
-// starts an era and a branch.
+// starts an era (see Term.era) and a branch (branch.go).
 func (n *Core) startOrphan(now bucket.Instant, p int, reported []reportedCopy) {
 	q, floor := &n.parts[p], n.floorOf(now, p)
 	n.recordTerm(p, q.floor.get().watermark.get().Term)
@@ -297,7 +298,8 @@ func (n *Core) closePartition(p int, term Term) {
 	n.routes.publish(p)
 }
 
-// A Takeover is a partition held at Term but not yet served, after a failover or a stall: see ReportStall.
+// A Takeover is a partition held at Term but not yet served, after a failover or a stall: see
+// ReportStall.
 type Takeover struct {
 	Partition ring.Partition
 	Term      Term

@@ -38,6 +38,7 @@ func (f *fence) decidesSlow(now bucket.Instant) bool {
 	return f.isDeciding(now) && !f.isLate(now)
 }
 
+// set publishes the deadline, and recomputes fastUntil.
 func (f *fence) set(until int64) {
 	f.until.Store(until)
 	if f.wakeArmed.Load() {
@@ -53,7 +54,8 @@ func (f *fence) wakeOnce() {
 	}
 }
 
-// onChange has a bucket's change replicated within Config.Tick. It is safe for concurrent use.
+// onChange wakes the tick loop, so that a bucket's change is replicated within Config.Tick. It is
+// safe for concurrent use.
 func (f *fence) onChange() {
 	if f.config.Wake != nil {
 		f.config.Wake()

@@ -7,9 +7,9 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// During failover, the target fetches the replica or saved buckets of each orphan. Fetches are
-// unthrottled, and the target's replies prioritize partitions with waiting requests. One more claim
-// round then starts the orphan.
+// During failover, the target fetches the replica or saved buckets of each orphan, a partition that
+// no member has (failover.go). Fetches are unthrottled, and the target's replies prioritize
+// partitions with waiting requests. One more claim round then starts the orphan.
 
 // A fetchQueue is a deduplicated queue of the partitions that a member requested.
 type fetchQueue struct {

@@ -7,9 +7,9 @@ import (
 )
 
 // A handoff may carry sync changes that the heir lacks. If sender and receiver were partitioned
-// away together, the others would trust the heir's replica. So the sender confirms such
-// changes only after a quorum has a watermark for the receiver's first full replica, and only if it
-// was not fenced meanwhile.
+// away together, the others would trust the heir's replica. So the sender confirms such changes
+// only after a quorum has a watermark (watermark.go) for the receiver's first full replica, and
+// only if it was not fenced meanwhile.
 
 // A handoffNotice tracks which members know of a completed handoff. Its keeper, which acknowledges
 // changes, is the receiver. Nothing is sent unless a change waits.
@@ -64,7 +64,7 @@ type awaitedNotice struct {
 	next      *awaitedNotice
 }
 
-// await marks as rejected in r each partition whose handoff no quorum knows of yet, so that its
+// await marks as unconfirmed in r each partition whose handoff no quorum knows of yet, so that its
 // changes are retried, and queues watermarks. The list may be empty.
 func (w *awaitedNotice) await(n *Core, now bucket.Instant, r *Reply) {
 	for ; w != nil; w = w.next {

@@ -19,7 +19,8 @@ func (n *Core) sendHeartbeats(now bucket.Instant, interval time.Duration) {
 	}
 }
 
-// sendHeartbeat reports missing voters to m, and other missing members once per Config.GatewayHeartbeat.
+// sendHeartbeat reports missing voters to m, and other missing members once per
+// Config.GatewayHeartbeat.
 func (n *Core) sendHeartbeat(now bucket.Instant, m *member) {
 	msg := n.reporter.newHeartbeat(now, m)
 	m.heartbeatAt = now
@@ -53,8 +54,8 @@ func (n *Core) nextHeartbeat(now, latest bucket.Instant) bucket.Instant {
 }
 
 // canSkipHeartbeat reports whether another recent response from m has extended the fencing
-// deadline. Only heartbeats report missing members, so one is still sent per Config.GatewayHeartbeat, and none
-// is skipped during churn.
+// deadline. Only heartbeats report missing members, so one is still sent per
+// Config.GatewayHeartbeat, and none is skipped during churn.
 func (n *Core) canSkipHeartbeat(now bucket.Instant, m *member) bool {
 	return m.ackedAt > m.heartbeatAt && now.Sub(m.ackedAt) < n.Fence/timing.HeartbeatsPerFence &&
 		now.Sub(m.heartbeatAt) < n.GatewayHeartbeat && m.epoch == n.epoch &&
@@ -83,7 +84,7 @@ func (n *Core) heartbeatInterval(now bucket.Instant) time.Duration {
 	if n.Gateway {
 		return max(n.steadyHeartbeat(), SlowRoundTrip(n))
 	}
-	// quiet means idle with converged views, and admitted that this node votes.
+	// quiet means idle with converged views, and IsAdmitted that this node votes.
 	if n.fence.quiet || n.IsAdmitted() && n.viewsAgree() && !n.hasChurn(now) {
 		return n.steadyHeartbeat()
 	}
@@ -102,8 +103,8 @@ func (n *Core) steadyHeartbeat() time.Duration {
 const maxInflight = 16
 
 // IsResponsive reports whether id's next heartbeat is less than a fence overdue. Any message or
-// response counts. Gateways do not hear each other. A holder that has announced its exit is not
-// heard, so that it leaves the view with gossip even if it still responds.
+// response counts. Gateways have no contact with each other. A holder that has announced its exit
+// counts as unresponsive, so that it leaves the view with gossip even if it still responds.
 func (n *Core) IsResponsive(now bucket.Instant, id ring.Member) bool {
 	var at bucket.Instant
 	interval := n.GatewayHeartbeat
@@ -120,10 +121,10 @@ func (n *Core) IsResponsive(now bucket.Instant, id ring.Member) bool {
 	return now.Sub(at) < interval+n.roster.Fences().TimeoutOf(id)
 }
 
-// expireContacts keeps the members that are already silent from counting as heard again, should a new
-// view extend the timeouts. That would restart the wait for a lost host.
+// expireContacts keeps the members that are already silent from counting as responsive again,
+// should a new view extend the timeouts. That would restart the wait for a lost host.
 func (n *Core) expireContacts(now bucket.Instant) {
-	n.noticeBlindSpot(now) // it needs to know who was heard before a stall
+	n.noticeBlindSpot(now) // it needs to know who was responsive before a stall
 	for _, m := range n.order {
 		if !n.IsResponsive(now, m.id) {
 			m.heardAt = quorum.Never

@@ -76,8 +76,9 @@ func (n *Core) onReplicate(now bucket.Instant, from *member, msg *Message, r *Re
 	}
 }
 
-// provesHandoff reports whether pl has changes to the buckets that this node is handing off. The term
-// alone is no proof, because the receiver may have reached it with a rival's buckets.
+// provesHandoff reports whether pl has changes to the buckets that this node is handing off. The
+// term alone is no proof, because the receiver may have reached it with another holder's buckets
+// (rival.go).
 func (n *Core) provesHandoff(now bucket.Instant, from *member, pl *Parcel) bool {
 	p := int(pl.Partition)
 	q, branch := &n.parts[p], store.BranchIn(pl.States)

@@ -11,8 +11,8 @@ import (
 
 // NextTick returns how long to wait for the next Tick; call it right after Tick. The result is
 // Config.Tick while there is work, and a fraction of that during a failover or merge backlog. When
-// idle it is the time to the next heartbeat, at most Config.GatewayHeartbeat. If work arrives sooner, the Core
-// calls Config.Wake, and Tick must follow within Config.Tick.
+// idle it is the time to the next heartbeat, at most Config.GatewayHeartbeat. If work arrives
+// sooner, the Core calls Config.Wake, and Tick must follow within Config.Tick.
 func (n *Core) NextTick(now bucket.Instant) time.Duration {
 	rest := n.idleFor(now)
 	n.expectTick(now, rest)
@@ -50,8 +50,8 @@ func (n *Core) viewsAgree() bool {
 	return !slices.ContainsFunc(n.order, func(m *member) bool { return m.epoch != n.epoch })
 }
 
-// afterMessage wakes an idle Core, unless isChanges: the message had only changes, which were all
-// confirmed. It then needs a Tick only if they have left other work.
+// afterMessage wakes an idle Core. If isChanges, the message had only changes, which were all
+// confirmed, so it wakes the Core only if there is other work.
 func (n *Core) afterMessage(now bucket.Instant, isChanges bool) {
 	if n.fence.idle && (!isChanges || n.hasWork(now)) {
 		n.fence.endIdle()

@@ -17,10 +17,10 @@ import (
 //	the same, after a copy its end, with its description
 //	the same, but Stale    drops the copy at that term, which its holder has merged
 //	Release                announced versions and watermarks
-//	Heartbeat                   the other holders (MissingVoters), Fleet and SavesVoters
+//	Heartbeat              the other holders (MissingVoters), Fleet and SavesVoters
 //
-// A Merge's own Round numbers the records of a run, so that Load can skip those that a snapshot
-// includes. Pre-journal snapshots have 0, and later changes to them are unknown.
+// A Merge's own Round numbers the records of an incarnation, so that Load can skip those that a
+// snapshot includes. Pre-journal snapshots have 0, and later changes to them are unknown.
 
 type recorder struct {
 	config *Config

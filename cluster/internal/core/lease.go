@@ -19,7 +19,8 @@ func LeaseOver(d time.Duration) time.Duration { return d + d/8 }
 // A Lease holds one key's tokens for local spending. Methods block only briefly. Report, OnResponse
 // and End must not overlap; the others are safe for concurrent use.
 //
-// Spending continues during a renewal, so OnResponse applies a delta instead of overwriting the balance.
+// Spending continues during a renewal, so OnResponse applies a delta instead of overwriting the
+// balance.
 type Lease struct {
 	word  atomic.Uint64 // round<<leftBits | tokens
 	until atomic.Int64  // an Instant
@@ -152,9 +153,9 @@ func (l *Lease) Report(sent bucket.Instant) (rest int64) {
 	return l.beginRound(func(left int64) int64 { return left }) + l.onHold
 }
 
-// OnResponse applies the holder's response to the Report at sent, which returned rest. The holder
-// grants held tokens until sent+d. That may shorten the lease, because a new holder may not know
-// the old deadline.
+// OnResponse applies the holder's response to the Report at sent, which returned rest. held is the
+// number of tokens that the holder grants until sent+d. That may shorten the lease, because a new
+// holder may not know the old deadline.
 func (l *Lease) OnResponse(sent bucket.Instant, rest, held int64, d time.Duration) {
 	if held < rest { // spending since the report may exceed the grant
 		l.shrink(func(left int64) int64 { return max(left+held-rest, 0) })

@@ -65,7 +65,7 @@ func (n *Core) floorOf(now bucket.Instant, p int) copyFloor {
 func (n *Core) exportLocal(now bucket.Instant, p int, from place) *wholeCopy {
 	s := n.copyIn(now, p, from)
 	n.backlog.touched += s.Store.Len(p) + partitionOverhead
-	if q := &n.parts[p]; q.state != absent || q.saved().get().Exists() || from != inReplicas { // otherwise it meets no other copy
+	if q := &n.parts[p]; q.state != absent || q.saved().get().Exists() || from != inReplicas { // otherwise there is no other copy to compare it with
 		s.ReadAncestors()
 	}
 	return &wholeCopy{s.Copy, s.Export(now)}
@@ -106,7 +106,7 @@ func (n *Core) mergeCopy(now bucket.Instant, p int, to place, c *wholeCopy) {
 		n.recordCopy(now, p)
 	case q.state == holding:
 		n.recordCopy(now, p)
-		n.queueReplica(p) // only a full replica carries marks, branches and imported request IDs
+		n.queueReplica(p) // only a full replica carries cold marks, branches and imported request IDs
 	default:
 		q.frozen().edit().onMerged(own.Description)
 	}

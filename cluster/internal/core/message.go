@@ -39,8 +39,8 @@ type Message struct {
 
 	Awaited bool // a request waits for these changes
 
-	// SavesVoters, in stored data only, marks a journaled Heartbeat from a release that saves voter sets.
-	// Its absence reveals a downgrade, which outdates the saved set.
+	// SavesVoters, in stored data only, marks a journaled Heartbeat from a release that saves voter
+	// sets. Its absence reveals a downgrade, which outdates the saved set.
 	SavesVoters bool
 
 	Stage    Stage // of the sender's admission
@@ -75,14 +75,15 @@ func (m *Message) IsDescribed() bool {
 
 func (m *Message) hasClusterID() bool { return m.Kind == Heartbeat || m.Kind == Handoff }
 
-// An Incarnation is one process lifetime of an absent member.
+// An Incarnation is one process lifetime of a member, usually an absent one.
 type Incarnation struct {
 	ID   ring.Member
 	Boot uint64
 	For  time.Duration // time since first missed, in whole milliseconds
 }
 
-// A Parcel is a chunk of one partition's state.
+// A Parcel is a chunk of one partition's state: part of a full copy, incremental changes, or only a
+// version.
 type Parcel struct {
 	Partition ring.Partition
 	Term      Term          // the receiver's new term in a non-stale handoff; otherwise the buckets' term
@@ -94,7 +95,7 @@ type Parcel struct {
 
 	Cold      bool // first parcel: the partition has lost buckets
 	Stale     bool // Handoff: transfers no ownership; journal: drops the copy
-	Watermark bool // Release: only a watermark
+	Watermark bool // Release: only a watermark; see watermark.go
 
 	States   []store.State
 	Changes  []store.Change
@@ -146,7 +147,7 @@ func (p *Parcel) setVersion(v version) { p.Term, p.Round = v.Term, v.Seq }
 
 // A Reply is the response to a Message.
 type Reply struct {
-	// Known reports whether the sender's current run is in the receiver's view.
+	// Known reports whether the sender's current incarnation is in the receiver's view.
 	Known bool
 
 	Epoch   uint64 // hash of the receiver's view
@@ -164,7 +165,7 @@ type Reply struct {
 	DeposedBy []PartitionInfo // Replicate: rejected, with the higher term and its holder, or with a rival's equal term
 
 	Stage     Stage         // of the receiver's admission
-	Inherits  bool          // the sender inherits its previous run's vote
+	Inherits  bool          // the sender inherits its previous incarnation's vote
 	SessionID uint64        // changes after any view without the sender, and is 0 during one
 	Left      []Incarnation // Heartbeat: those in MissingVoters that were seen to leave
 

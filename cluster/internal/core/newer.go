@@ -5,10 +5,10 @@ import (
 	"github.com/noriahq/noria/cluster/internal/heirs"
 )
 
-// The processes of a bad release crash together, so the newer half of the holders have older
-// heirs (package heirs). A handoff or a failover must not bypass them (rule 20). Until the next
-// heir has a full replica, the previous heir's must stay valid: it has all confirmed sync changes, and
-// nothing declares it outdated.
+// The processes of a bad release crash together, so the newer half of the holders have older heirs
+// (package heirs). A handoff or a failover must not bypass them (rule 20 in doc.go). Until the next
+// heir has a full replica, the previous heir's must stay valid: it has all confirmed sync changes,
+// and nothing declares it outdated.
 
 // medianBoot returns the latest start time in the older half of the ring.
 func (r *rings) medianBoot() uint64 {

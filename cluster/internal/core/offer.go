@@ -5,9 +5,9 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// After a restart, a node may have saved buckets of partitions that others hold. It sends each
-// holder an offer: a Merge message with only their description. Unless the holder includes them, the
-// buckets follow.
+// After a restart, a node may have saved buckets (savedCopy) of partitions that others hold. It
+// sends each holder an offer: a Merge message with only their description. Unless the holder
+// includes them, the buckets follow.
 
 // maxOffers limits the partitions offered per message. Each takes up to 80 bytes.
 const maxOffers = 2048
@@ -60,7 +60,7 @@ func (n *Core) sendOffers(now bucket.Instant, m *member) {
 	}
 }
 
-// newOffer returns the parcel that offers c to m.
+// newOffer returns the parcel that offers c.
 func newOffer(now bucket.Instant, p ring.Partition, c *savedCopy) Parcel {
 	offer := versionedParcel(p, versionAt(c.Term(), lastSeqOf(&c.description)))
 	offer.describe(now, c.description)

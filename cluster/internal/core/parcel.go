@@ -18,8 +18,8 @@ const (
 	maxBulk           = 4        // in-flight handoffs, full replicas and merges per member
 )
 
-// transferSizes says where a full copy of a partition is split. The simulator lowers them, so that
-// its small partitions span several messages, as large ones do.
+// transferSizes has the sizes at which a full copy of a partition is split. The simulator lowers
+// them, so that its small partitions span several messages, as large ones do.
 type transferSizes struct {
 	parcelEntries, messageParcels int
 

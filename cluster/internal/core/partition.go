@@ -11,8 +11,8 @@ import (
 )
 
 // A partition is a node's state for one partition. Fields with the same lifetime form a group: a
-// type that only its own methods write, and that a transition resets as a whole. Most groups
-// are sparse, because they concern only the partition's holder or heir, or a running transfer.
+// type that only its own methods write, and that a state change resets as a whole. Most groups are
+// sparse, because they concern only the partition's holder or heir, or a running transfer.
 //
 // Those that replication reads on every Tick come first, to share cache lines.
 type partition struct {
@@ -71,7 +71,7 @@ func (n *Core) Drained() bool {
 	if n.rings.self != noIndex || n.held > 0 {
 		return false
 	}
-	for p := range n.parts { // every message asks, so stop at the first
+	for p := range n.parts { // called for every message, so stop at the first
 		if n.parts[p].state != absent {
 			return false
 		}

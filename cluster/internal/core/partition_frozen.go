@@ -20,8 +20,9 @@ func (f *frozenCopy) freeze(term Term, servedUntil bucket.Instant) {
 	f.isOwn = true
 }
 
-// onStopped records how much a failover will find at the heir. One may also follow a handoff that no
-// quorum has seen. Until a quorum knows of the heir, it may start from the former heir's replica instead.
+// onStopped records how much a failover will find at the heir. A failover may also follow a handoff
+// that no quorum has seen. Until a quorum knows of the heir, it may start from the former heir's
+// replica instead.
 func (f *frozenCopy) onStopped(isHeirNext, hasUnsentChanges bool, confirmedSeq uint64) {
 	f.heirHadAll, f.WasFenced, f.Confirmed = isHeirNext && !hasUnsentChanges, true, max(confirmedSeq, copies.First)
 }

@@ -47,7 +47,8 @@ func (r *localReplica) retain(holder *member, wasStale bool) {
 	r.from, r.maybeLastCopy = holder, holder == nil || holder.gone
 }
 
-// isFrom reports whether m's present run is the holder, even if it has left the view in between.
+// isFrom reports whether m's current incarnation is the holder, even if it has left the view in
+// between.
 func (r localReplica) isFrom(m *member) bool { return r.from.name() == m.id && r.from.boot == m.boot }
 
 // isOrphaned reports whether there is a replica, and its holder is gone.

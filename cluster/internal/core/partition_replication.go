@@ -9,7 +9,7 @@ import (
 
 // A replication is a holder's progress in copying a partition to its heir: first a full replica,
 // identified by its sequence number, and then changes. It lasts while the term's buckets are here,
-// because replies arrive after they are frozen.
+// because replies arrive after they are frozen. A fill is a full replica in flight.
 type replication struct { //nolint:recvcheck // readers get a copy from sparse.get
 	heir        *member // set once it has a full replica
 	formerHeir  *member // while heir is nil: the last heir or holder, if it has a full replica

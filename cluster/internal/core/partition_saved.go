@@ -5,9 +5,9 @@ import (
 	"github.com/noriahq/noria/cluster/internal/core/internal/copies"
 )
 
-// A savedCopy describes a partition's saved buckets, which are in Config.Saved: an earlier run
-// wrote them to disk, or they diverged from the holder's. It lasts until the holder has merged them
-// or does not need them.
+// A savedCopy describes a partition's saved buckets, which are in Config.Saved: an earlier
+// incarnation wrote them to disk, or they diverged from the holder's. It lasts until the holder has
+// merged them or does not need them.
 type savedCopy struct { //nolint:recvcheck // readers get a copy from sparse.get
 	description
 	isJournaled bool // false for a pre-journal snapshot
@@ -58,7 +58,7 @@ func (c *savedCopy) loadDescription(d description) {
 	c.IsFromDisk = true
 }
 
-// onMerged calls for a new offer.
+// onMerged records a merge, after which the buckets must be offered again (offer.go).
 func (c *savedCopy) onMerged(d description) { *c = savedCopy{description: d, isJournaled: true} }
 
 func (c *savedCopy) markDamaged() { c.Full = version{} }

@@ -84,7 +84,8 @@ func (id handoffID) repeats(o handoffID) bool {
 	return id == handoffID{id.round, o.sender, o.boot, o.term}
 }
 
-// recognize completes the description of c, a stale copy, with what only its receiver knows.
+// recognize advances the version of c, a stale copy, if this node has already accepted those
+// buckets in a handoff from the same sender.
 func (q *partition) recognize(from *member, c *wholeCopy) {
 	first := versionAt(q.accepted.get().term, copies.First)
 	if q.accepted.get().sender == from.route && c.Term() == first.Term && c.Last.Compare(first) < 0 {

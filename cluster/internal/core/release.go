@@ -15,7 +15,7 @@ import (
 func (n *Core) setHeir(m *member, p int) {
 	q := &n.parts[p]
 	if q.replication.get().heirMissedSome {
-		n.Store.RequeueHolds(p) // resends unacknowledged changes to refundable charges
+		n.Store.RequeueHolds(p) // resends the unacknowledged changes of holds, which are refundable charges
 	}
 	q.replication.edit().setHeir(m)
 	q.announcement.edit().onFullReplica(m, q.replication.get().heirSeq)

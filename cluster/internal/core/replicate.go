@@ -88,7 +88,8 @@ func (n *Core) replicateChanges(now bucket.Instant) {
 // maxChanging limits the in-flight messages with changes per member.
 const maxChanging = 16
 
-// isBusy ignores full replicas. A large one would otherwise be restarted by each change, and never complete.
+// isBusy reports whether m has reached maxChanging. It ignores full replicas. A large one would
+// otherwise be restarted by each change, and never complete.
 func (m *member) isBusy() bool { return m.changing >= maxChanging }
 
 // chunkBy splits a slice between neighbors for which same is false.
@@ -236,7 +237,7 @@ func (n *Core) onReplicateReply(now bucket.Instant, m *member, msg *Message, r *
 		p := int(rejection.Partition)
 		switch q := &n.parts[p]; {
 		case q.state != holding:
-		case rejection.Term == q.term: // a rival has displaced the replica
+		case rejection.Term == q.term: // another holder has displaced the replica: see rival.go
 			n.queueReplica(p)
 		case rejection.Term > q.term:
 			n.stopHolding(p, stale)

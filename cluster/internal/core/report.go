@@ -20,7 +20,8 @@ type replicaReport struct {
 	announced version // zero while its holder is a member, and announces it itself
 	watermark version // zero unless it exceeds the announced version
 
-	// The sequence numbers of the member's own copy, if its holder is gone. PartitionInfo.Copy has the term.
+	// The sequence numbers of the member's own copy, if its holder is gone. PartitionInfo.Copy has
+	// the term.
 	hasCopy      bool
 	seq, fullSeq uint64 // the newest, and that of its full replica
 	savedSeq     uint64 // of the last change in a holder's own buckets, or 0 if unknown
@@ -102,7 +103,8 @@ func (r *Reply) fitReports() {
 	}
 }
 
-// learnReports records the floors in the result of report, and indexes it by partition.
+// learnReports records each report's versions in the partition's versionFloor, and returns the
+// reports that describe a copy, by partition.
 func (n *Core) learnReports(reports []replicaReport) map[ring.Partition]replicaReport {
 	byPartition := make(map[ring.Partition]replicaReport)
 	for _, r := range reports {

@@ -65,7 +65,8 @@ func (p *reporter) missingNonVoters(now bucket.Instant) []Incarnation {
 }
 
 func (p *reporter) newHeartbeat(now bucket.Instant, m *member) *Message {
-	// Exited has recent exits (Announced), and known exits among those that m reported missing.
+	// Exited has recent exits (Table.Announced), and known exits among those that m reported
+	// missing.
 	msg := &Message{
 		Kind: Heartbeat, MissingVoters: p.missingVoters(now),
 		Exited: convertIncarnations[Incarnation](append(p.roster.Announced(now), p.roster.EndedAmong(now, m.misses)...)),

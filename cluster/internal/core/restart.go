@@ -10,12 +10,13 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// A node that starts from disk either joins a running cluster or restarts it. Only on a restart
-// does it trust its journaled metadata: recorded holders count as missing, and announced versions
-// identify outdated copies. Recovery then proceeds as after a network partition.
+// A restart is the state of a full-cluster restart. A node that starts from disk either joins a
+// running cluster or restarts it. Only on a restart does it trust its journaled metadata: recorded
+// holders count as missing, and announced versions identify outdated copies. Recovery then proceeds
+// as after a network partition.
 
 type restart struct {
-	hasFiles  bool                 // isActive was true
+	hasFiles  bool                 // this incarnation began by restarting the cluster
 	isActive  bool                 // restarting the cluster, and holding nothing yet
 	announced map[int]version      // by partition, until the first view
 	holders   []quorum.Incarnation // from the journal, unless a voter set was saved
@@ -23,14 +24,15 @@ type restart struct {
 	hasOlderFiles bool // last written by a release without voter sets
 }
 
-// Load replays a message that an earlier run saved at then, usually a negative Instant. Load
-// messages in order, snapshot first, before the first View. An error wraps ErrMessage, and nothing
-// is loaded.
+// Load replays a message that an earlier incarnation saved at then, usually a negative Instant.
+// Load messages in order, snapshot first, before the first View. An error wraps ErrMessage, and
+// nothing is loaded.
 func (n *Core) Load(now, then bucket.Instant, msg *Message) error {
 	if msg.Kind != Merge && msg.Kind != Release && msg.Kind != Heartbeat || !n.isValid(msg) || n.Saved == nil {
 		return fmt.Errorf("%w: it is not saved state of %d partitions", ErrMessage, len(n.parts))
 	}
-	// On disk, a Heartbeat lists the holders, a Merge has buckets, and a Release has announced versions.
+	// On disk, a Heartbeat lists the holders, a Merge has buckets, and a Release has announced
+	// versions.
 	if msg.Kind == Heartbeat {
 		n.recorder.holders, n.recorder.clusterID = slices.Clone(msg.MissingVoters), msg.Fleet
 		n.restart.hasOlderFiles = !msg.SavesVoters

@@ -37,7 +37,7 @@ func (t *routeTable) init(parts []partition, rings *rings, me *member) {
 	t.names.Store(&[]ring.Member{me.id, me.id, me.id}) // for routeSelf, routeClosed and routeUnreconciled
 }
 
-// Route is a lock-free Holder that is safe for concurrent use.
+// Route is like Core.Holder, but lock-free and safe for concurrent use.
 func (n *Core) Route(p ring.Partition) (ring.Member, Term) {
 	r := n.routes.words[p].Load()
 	number := int(r & (1<<routeBits - 1))

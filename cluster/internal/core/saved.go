@@ -17,7 +17,8 @@ import (
 // eraZero is 2000-01-01 in Unix seconds.
 const eraZero = 946684800
 
-// era returns t's upper bits: see package copies.
+// era returns t's upper bits. Within an era, each holder inherits all that was replicated at lower
+// terms. Any other start begins a new era: see package copies.
 func (t Term) era() Term { return copies.Era(t) }
 
 // newEra returns the first term of an era after term's. Eras are ordered by time if wall clocks agree.
@@ -32,7 +33,8 @@ func (n *Core) newEra(now bucket.Instant, term Term) Term {
 	return max(min(era<<copies.EraBits, maxTerm), term.next())
 }
 
-// Save exports p for Load after a restart, and reports whether this node has p. The caller owns the result.
+// Save exports p for Load after a restart, and reports whether this node has p. The caller owns the
+// result.
 func (n *Core) Save(now bucket.Instant, p ring.Partition) (parcels []Parcel, has bool) {
 	q := &n.parts[p]
 	if q.state == absent {
@@ -73,8 +75,8 @@ func (n *Core) Unmerged() int { return n.saved.unmerged }
 func (n *Core) IsUnmerged(p ring.Partition) bool { return n.parts[p].saved().get().Exists() }
 
 // An Upgrade reads stored data: the snapshots of releases without a journal. These have a holder
-// count, but no holder names, replicas or empty partitions. While a holder is missing, it could have
-// newer spend for any partition, so all are marked as unknown. The mark, a bucket.Loss, has the
+// count, but no holder names, replicas or empty partitions. While a holder is missing, it could
+// have newer spend for any partition, so all are marked as unknown. The mark, a store.Loss, has the
 // highest term, so that no single copy clears it. Its Round is the holder count.
 type Upgrade struct{ core *Core }
 

@@ -1,6 +1,6 @@
 package core
 
-// A sparse has a part of a partition's state that most partitions lack most of the time. It takes no
+// A sparse is an optional value, for state that most partitions lack most of the time. It takes no
 // memory between clear and the next edit, and the zero value is cleared.
 //
 // get returns a copy, so the compiler rejects a change that does not go through edit.
@@ -21,7 +21,7 @@ func (s *sparse[T]) edit() *T {
 	return s.value
 }
 
-// update is edit for a change that leaves the zero value as it is.
+// update applies change only if a value is allocated, so change must leave the zero value as it is.
 func (s sparse[T]) update(change func(*T)) {
 	if s.value != nil {
 		change(s.value)

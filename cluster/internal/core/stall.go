@@ -10,15 +10,17 @@ import (
 )
 
 // While this node stalls, others may admit degraded requests from their share of each limit. Its
-// partitions are unreconciled ("in doubt") until those charges arrive.
+// partitions are unreconciled until those charges arrive.
 //
 // A CPU-starved node stalls constantly and cannot poll every member each time. Most limits also
 // refill too slowly for a share to gain a token during a stall. So the caller collects charges only
 // when a request needs them.
 
-// UnreconciledFor is how long partitions stay unreconciled. Responsive members deliver their charges within it.
+// UnreconciledFor is how long partitions stay unreconciled. Responsive members deliver their
+// charges within it.
 const UnreconciledFor = timing.UnreconciledFor
 
+// A stallTracker records this node's last stall, while its partitions are unreconciled.
 type stallTracker struct {
 	parts  []partition
 	routes *routeTable
@@ -30,7 +32,8 @@ type stallTracker struct {
 	isReported atomic.Bool    // see ReportStall
 }
 
-// expectTick sets when the next Tick, due after rest, counts as a stall: Config.StallAfter later.
+// expectTick records that the next Tick is due after the duration rest. A Tick that is late by
+// Config.StallAfter counts as a stall.
 func (n *Core) expectTick(now bucket.Instant, rest time.Duration) {
 	if n.StallAfter > 0 {
 		n.stall.tickedAt.Store(int64(now))
@@ -85,9 +88,9 @@ func (d *stallTracker) end() {
 // WasLate reports whether a Tick was late within UnreconciledFor, which suggests CPU starvation.
 func (n *Core) WasLate() bool { return n.stall.until != 0 }
 
-// UnreconciledSince reports whether p is held but unreconciled, in which case Holds is false. The caller
-// may still serve a request if no share of its limit can have gained a token since the returned
-// Instant. It is safe for concurrent use.
+// UnreconciledSince reports whether p is held but unreconciled, in which case Holds is false. The
+// caller may still serve a request if no share of its limit can have gained a token since the
+// returned Instant. It is safe for concurrent use.
 func (n *Core) UnreconciledSince(p ring.Partition) (bucket.Instant, bool) {
 	if n.routes.words[p].Load()&(1<<routeBits-1) != routeUnreconciled {
 		return 0, false
@@ -95,9 +98,9 @@ func (n *Core) UnreconciledSince(p ring.Partition) (bucket.Instant, bool) {
 	return bucket.Instant(n.stall.since.Load()), true
 }
 
-// StalledSince is UnreconciledSince, but also covers a stall that no Tick has recorded yet, during which
-// Decides is false. A busy process runs requests while its Tick waits in the run queue. The caller
-// must check IsDeciding. It is safe for concurrent use.
+// StalledSince is UnreconciledSince, but also covers a stall that no Tick has recorded yet, during
+// which Decides is false. A busy process runs requests while its Tick waits in the run queue. The
+// caller must check IsDeciding. It is safe for concurrent use.
 func StalledSince(n *Core, now bucket.Instant, p ring.Partition) (bucket.Instant, bool) {
 	tickedAt := bucket.Instant(n.stall.tickedAt.Load()) // first, because a concurrent Tick advances it
 	if n.IsLate(now) && n.Holds(p) {

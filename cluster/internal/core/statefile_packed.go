@@ -97,8 +97,8 @@ func (m *Message) unpack() {
 	}
 }
 
-// descriptionMark begins the key of a state whose rest is an encoded description. The layout of state
-// files cannot gain a field. It describes only the record that it is in.
+// descriptionMark prefixes an encoded description that is stored as the key of a state, because the
+// layout of state files cannot gain a field. The description applies only to its own record.
 const descriptionMark = "\xfdcopy"
 
 // packedStates returns the States of p in state files. Only a parcel without buckets

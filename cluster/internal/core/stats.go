@@ -83,7 +83,7 @@ func (m *member) replicaLag(now bucket.Instant) time.Duration {
 	return m.ackLatency
 }
 
-// MoveCause is the cause of a partition move.
+// A MoveCause says why this node started or stopped holding a partition.
 type MoveCause uint8
 
 // Causes of partition moves.

@@ -1,7 +1,8 @@
 package core
 
-// A transition has the groups that a partition lacks once the cluster has converged. It exists only
-// while one of them does, so that an idle node pays one pointer per partition for all of them.
+// A transition has the groups of fields (see partition) that a partition needs only until the
+// cluster has converged. It exists only while one of them does, so that an idle node pays one
+// pointer per partition for all of them.
 type transition struct {
 	claim    sparse[claimProgress]
 	incoming sparse[*assembly] // a handoff

@@ -177,7 +177,7 @@ func Divergent(n *Core) (view uint64, holders []ring.Member) {
 // promote turns this gateway into a holder, discarding earlier responses, which were not votes.
 func (n *Core) promote(now bucket.Instant) {
 	n.Gateway, n.stopped, n.isPromoted = false, true, true
-	n.roster.Join(now) // the roster tracks who counts toward the quorum
+	n.roster.Join(now) // this node must be admitted before it votes
 	for _, m := range n.order {
 		m.ackedAt, m.respondedAt, m.heartbeatAt = -bucket.Instant(n.Fence), now, math.MinInt64/2
 		m.epoch, m.rechecked = 0, false

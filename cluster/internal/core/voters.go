@@ -6,7 +6,8 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// This file exposes package quorum.
+// This file exposes package quorum, which tracks the voters: the members that count toward a
+// quorum.
 
 // IsAdmitted reports whether this node votes. It is also true before the first view, for gateways,
 // and while draining.
@@ -26,7 +27,8 @@ func (n *Core) Size() int { return n.voters.Size() }
 // missing. It is safe for concurrent use.
 func (n *Core) Counted() int { return int(n.counted.Load()) }
 
-// IsEvenSplit reports an even split: this node sees exactly half of the voters, and neither side can be serving.
+// IsEvenSplit reports whether this node sees exactly half of the voters, and neither side can be
+// serving.
 func (n *Core) IsEvenSplit(now bucket.Instant) bool {
 	return !n.Gateway && !n.IsDeciding(now) && n.voters.IsEvenSplit() && !n.roster.OthersMayDecide(now)
 }

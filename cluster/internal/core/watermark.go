@@ -69,8 +69,8 @@ func (a announcement) isInformed(m *member) bool {
 	return m == a.keeper || slices.Contains(a.informed, m)
 }
 
-// awaitWatermark rejects pl in r, a Batch's reply, and queues watermarks, unless a quorum knows the
-// keeper. The changes are then retried.
+// awaitWatermark marks pl as unconfirmed in r, a Batch's reply, and queues watermarks, unless a
+// quorum knows the keeper. The changes are then retried.
 func (n *Core) awaitWatermark(o Envelope, pl *Parcel, r *Reply) {
 	if !r.Confirms(pl.Partition) {
 		return

@@ -97,7 +97,7 @@ func appendIncarnations(b []byte, incarnations []Incarnation) []byte {
 	return b
 }
 
-// appendPlaces dictionary-encodes holder names.
+// appendPlaces encodes PartitionInfos, with a dictionary of holder names.
 func appendPlaces(b []byte, places []PartitionInfo) []byte {
 	b = binary.AppendUvarint(b, uint64(len(places)))
 	names := map[ring.Member]int{}
