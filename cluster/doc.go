@@ -10,7 +10,7 @@
 //
 //  1. route.go hashes the key to a partition. If this node holds it, the local store decides.
 //     A lease of tokens or a cached denial also avoids the network.
-//  2. forward.go sends a plain check to a healthy holder, in a peer request called a [Request].
+//  2. forward.go sends a plain check to a healthy holder, in a [protocol.Request].
 //  3. Sync checks, reservations, multi-limit checks, checks for unhealthy holders and retries enter
 //     runMultiCheck (checkall.go). retry.go has its state machine, and retry_round.go sends them.
 //     If no holder responds, the request's OnLost rule applies (fallback.go).
@@ -26,7 +26,9 @@
 // # Other files
 //
 //	checkall, checkeach, wait      variants of Check
-//	settle, charge, refund, block  other operations on a key
+//	settle, charge, refund         other operations on a key's tokens
+//	block, reset                   blocking and resetting a key
+//	forwarder, scheduler           peer requests for those operations, and for package schedule
 //	holder, lease, denials         the local store, leases, and invalidation of cached denials
 //	membership*                    joining, readiness, leaving, and missing members
 //	state*, ledger                 saved and replicated state
@@ -35,19 +37,24 @@
 //
 // # Related packages
 //
-//	protocol                 peer messages, and the interface of a transport
-//	core                     which node holds a partition, handoff and failover; no I/O
-//	gossip, known, discover  how nodes find each other
-//	lease                    tokens that a holder lends to another node
-//	share                    what a node admits while a holder is lost
-//	ledger                   overrides and API keys, replicated to all nodes
-//	snapshot                 the files of buckets and the ledger
-//	telemetry                events, hot keys and counters
-//	internal/driver          runs the core: its lock, ticks and messages
-//	internal/peers           the current members, their ring, connections and health
-//	internal/holds           charges that a check may still roll back, and their refunds
-//	internal/commit          group commit of sync changes, to the journal and the heirs
-//	internal/members         joining, rejoining, and detection of exits and broken links
-//	internal/ledgersync      replication of the ledger
-//	internal/persist         saving of buckets
+//	protocol             peer messages, and the interface of a transport
+//	gossip               how nodes find each other
+//	lease                tokens that a holder lends to another node
+//	ledger               overrides and API keys, replicated to all nodes
+//	limiter, schedule    Allow, Wait and Reserve for one limit; fair ordering of waiting calls
+//	telemetry            events, hot keys and counters
+//	clock, retry         the monotonic clock, and a bounded retry queue
+//	clustertest, cost    an in-memory cluster for tests; traffic and memory estimates
+//	internal/core        which node holds a partition, handoff and failover; no I/O
+//	internal/driver      runs the core: its lock, ticks and messages
+//	internal/peers       the current members, their ring, connections and health
+//	internal/members     joining, rejoining, and detection of exits and broken links
+//	internal/share       what a node admits while a holder is lost
+//	internal/holds       charges that a check may still roll back, and their refunds
+//	internal/commit      group commit of sync changes, to the journal and the heirs
+//	internal/ledgersync  replication of the ledger
+//	internal/persist     saving of buckets
+//	internal/snapshot    the files of buckets and the ledger
+//
+// DESIGN.md lists the other internal packages.
 package cluster
