@@ -43,6 +43,7 @@ func (n *Node) Block(ctx context.Context, req bucket.Request, d time.Duration) (
 	return nil
 }
 
+// A blockCall is one call of Block.
 type blockCall struct {
 	protocol.Check
 	holder *holder

@@ -56,7 +56,7 @@ func (n *Node) Charge(ctx context.Context, req bucket.Request) (err error) {
 }
 
 // isPastCost reports whether an OpCharge comes from Node.Charge or one degraded request with an ID,
-// as opposed to a total or a reservation.
+// as opposed to a reservation or the total of several degraded requests.
 func isPastCost(r *bucket.Request) bool { return r.ID != "" && r.Reserve == 0 }
 
 // A charger sends holders the cost of Node.Charge, and of requests admitted from a share: this
@@ -102,7 +102,7 @@ func (c *charger) run(ctx context.Context) error {
 	})
 }
 
-// hasDeliverable reports whether charges are pending, and a quorum may provide their holders.
+// hasDeliverable reports whether charges are pending, unless this node knows that it has no quorum.
 func (c *charger) hasDeliverable() bool {
 	return c.shares.Pending() > 0 && !c.driver.Outage().IsCertain()
 }

@@ -77,8 +77,8 @@ func (c *checker) checkAll(ctx context.Context, reqs []bucket.Request, budget *r
 	return c.runMultiCheck(ctx, c.newMultiCheck(reqs, budget), expired)
 }
 
-// isNewSyncWork reports whether r will wait for a replica and may be shed. Records of calls that
-// were already served are never shed.
+// isNewSyncWork reports whether r will wait for a replica and may be shed under overload. Records
+// of calls that were already served are never shed.
 func isNewSyncWork(r bucket.Request) bool {
 	return r.Durability == bucket.Sync && r.Cost > 0 && !r.Continues && !store.IsBookkeeping(r.Key)
 }
@@ -143,7 +143,7 @@ func (c *checker) countAll(reqs []bucket.Request, ds bucket.Decisions) {
 			c.recordWatched(ring.Hash(reqs[i].Key), &reqs[i], d)
 		}
 		if !all && d.Allowed || d.Source != bucket.FromHolder {
-			continue // the request took nothing, or a lease, cached denial or fallback has counted it
+			continue // nothing was charged, or a lease, cached denial or fallback has counted it
 		}
 		if d.Node == string(c.self.name) {
 			c.counts.local.Add(d.Allowed)
@@ -153,6 +153,7 @@ func (c *checker) countAll(reqs []bucket.Request, ds bucket.Decisions) {
 	}
 }
 
+// hasStartupDenial reports whether a request was denied only because this node is still starting.
 func (mc *multiCheck) hasStartupDenial() bool {
 	for k := range mc.decisions {
 		if d := &mc.decisions[k]; d.Degraded && mc.checker.forwarder.isDeniedByStartup(mc.partition(k), d) {

@@ -113,7 +113,7 @@ func (b *checkBatch) decide(ctx context.Context, checks []*SingleCheck) (later [
 	return later
 }
 
-// goCheck decides c in a goroutine, retrying k's Request if it has one.
+// goCheck decides c in a goroutine, retrying k's peer request if it has one.
 func (b *checkBatch) goCheck(ctx context.Context, c *SingleCheck, k forwardedCheck, budget retryBudget) {
 	b.running.Go(func() {
 		defer b.checker.guard.Catch(&c.Err)
@@ -151,7 +151,7 @@ func (b *checkBatch) decideWithoutWaiting(ctx context.Context, v *peers.View, h 
 	return isDecided || c.Err != nil
 }
 
-// send queues all Requests within microseconds, so that each member gets one message.
+// send queues all peer requests within microseconds, so that each member gets one message.
 func (b *checkBatch) send() {
 	if len(b.sent) == 0 {
 		return

@@ -78,10 +78,10 @@ type Config struct {
 	// bootstraps a new cluster.
 	Seeds []string
 
-	// FindSeeds optionally discovers more gossip addresses (IP:port); package discover implements
-	// it for DNS and files. It is called on each join attempt, then every 10 s. Each result
-	// replaces the last, unless it is an error without addresses. A node that finds only itself for
-	// 3 s bootstraps a new cluster.
+	// FindSeeds optionally discovers more gossip addresses (IP:port); internal/discover implements it
+	// for DNS and files. It is called on each join attempt, then every 10 s. Each result replaces the
+	// last, unless it is an error without addresses. A node that finds only itself for 3 s bootstraps
+	// a new cluster.
 	//
 	// For a while after a holder joins or disappears, it is also called every second, possibly
 	// concurrently. A once-listed, missing member counts as exited if probes fail and results have

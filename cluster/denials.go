@@ -12,8 +12,8 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// Other nodes cache a holder's denials. When a key regains tokens early or is blocked, an OpInvalidateDenials
-// peer request tells each node to drop its entry.
+// Other nodes cache a holder's denials. When a key regains tokens early or is blocked, an
+// OpInvalidateDenials request tells each node to drop its entry.
 
 // onCredit invalidates any cached denials after tokens were returned to key. Without any, it returns nil.
 func (h *holder) onCredit(now bucket.Instant, p ring.Partition, key string) (dropped <-chan struct{}) {
@@ -40,7 +40,8 @@ func (h *holder) invalidateUnlessBlocked(now bucket.Instant, p ring.Partition, k
 	return h.invalidateDenials(p, key)
 }
 
-// onForget drops key's cached denial, records whether it is blocked, and if so drops its lease.
+// onForget handles an OpInvalidateDenials. It drops key's cached denial, records whether the key is
+// blocked, and if so drops its lease.
 func (h *holder) onForget(key string, blockFor time.Duration) {
 	now := h.self.now()
 	h.denials.Invalidate(now, key)

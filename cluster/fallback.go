@@ -28,7 +28,7 @@ type fallback struct {
 	chargeNow chan struct{}
 
 	shares   *share.Shares
-	blocks   denials.Blocks            // keys that have no share
+	blocks   denials.Blocks            // blocked keys, which get no share
 	decided  atomic.Uint64             // includes decisions for other nodes
 	outcomes telemetry.Counter         // the same, by outcome
 	charges  *retry.Queue[chargeRound] // schedules delivery of the shares' charges
@@ -41,7 +41,7 @@ func (f *fallback) applyRule(p ring.Partition, req *bucket.Request) bucket.Decis
 	lost := f.driver.LostSince(now, p)
 	var d bucket.Decision
 	switch {
-	case req.Cost == 0 && req.AwaitsCopies: // only a holder can report the spend of a hard limit
+	case req.Cost == 0 && req.AwaitsCopies: // only the holder knows the spend of a hard limit (bucket.IsHard)
 	case req.OnLost == bucket.Deny:
 		d.Allowed = req.Cost == 0
 	case req.OnLost == bucket.Allow:
@@ -83,9 +83,9 @@ func (f *fallback) markDegraded(d *bucket.Decision) {
 	f.charges.Add(chargeRound{})
 }
 
-// chargeOnce awaits the late response to g, which OnLost has admitted, in the background. It delays
-// the shares' charges, and drops those that the holder applied after all. Holders deduplicate
-// requests with an ID themselves.
+// chargeOnce prevents a double charge when OnLost admits g while its peer request is in flight. It
+// holds back the shares' charges until the response arrives, in the background, and drops those
+// that the holder applied after all. Holders deduplicate requests with an ID themselves.
 func (mc *multiCheck) chargeOnce(g *group) {
 	var shared []bucket.Request
 	for _, k := range g.reqs {
@@ -110,6 +110,7 @@ func (mc *multiCheck) chargeOnce(g *group) {
 	})
 }
 
+// isChargeable reports whether p's holder is responsive, and has no request that chargeOnce awaits.
 func (f *fallback) isChargeable(p ring.Partition) bool {
 	m := f.driver.HolderOf(p)
 	return m != nil && !m.IsSilent() && m.Abandoned.Load() == 0
@@ -164,8 +165,8 @@ func (mc *multiCheck) awaitsReplica(g *group) bool {
 }
 
 // reject denies one request of a check that was rolled back: by its OnLost rule without a quorum,
-// and otherwise as undecided, which means that its holder timed out. By default, a hard limit is
-// undecided in both cases, because its spend is unknown.
+// and otherwise as undecided, which means that its holder timed out. By default, a hard limit
+// (bucket.IsHard) is undecided in both cases, because its spend is unknown.
 func (mc *multiCheck) reject(hasNoQuorum bool) {
 	i := slices.IndexFunc(mc.groups, func(g group) bool { return g.state != stateTaken })
 	k, d := mc.groups[i].reqs[0], bucket.Decision{Undecided: true, RetryAfter: timing.MinLostRetry}

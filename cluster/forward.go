@@ -63,7 +63,7 @@ type forwardedCheck struct {
 	to         *peers.Member
 	request    *protocol.Request
 	sent       bucket.Instant
-	isFinished bool                                       // the Request is done, not just late
+	isFinished bool                                       // request is done, not just late
 	onEnd      func(s protocol.ResponseStatus, err error) // from Config.Trace; may be nil
 }
 
@@ -74,7 +74,7 @@ func (c *checker) prepareRequest(ctx context.Context, k *forwardedCheck, req *bu
 	k.onEnd = c.forwarder.traceRequest(ctx, k.request, k.to)
 }
 
-// onCanceled ends k with its context's error. The transport still owns the Request.
+// onCanceled ends k with its context's error. The transport still owns k.request.
 func (c *checker) onCanceled(k *forwardedCheck, err error) error {
 	if k.onEnd != nil {
 		k.onEnd(protocol.Decided, err)
@@ -84,7 +84,7 @@ func (c *checker) onCanceled(k *forwardedCheck, err error) error {
 }
 
 // readDecision reports whether k's response is a final decision. A denial with a Ticket is not,
-// because refunds may reverse it. It writes a final decision to d, releases the Request, and records
+// because refunds may reverse it. It writes a final decision to d, releases k.request, and records
 // the decision for leases and cached denials.
 func (c *checker) readDecision(k *forwardedCheck, req *bucket.Request, d *bucket.Decision) bool {
 	request := k.request
@@ -109,6 +109,7 @@ func (c *checker) readDecision(k *forwardedCheck, req *bucket.Request, d *bucket
 	return true
 }
 
+// retryForward continues k, which is late or has no final decision, as a multiCheck.
 func (c *checker) retryForward(ctx context.Context, k *forwardedCheck, req *bucket.Request, budget *retryBudget, d *bucket.Decision) error {
 	mc := c.newMultiCheck([]bucket.Request{*req}, budget)
 	mc.groups = append(mc.groups, group{
@@ -122,8 +123,8 @@ func (c *checker) retryForward(ctx context.Context, k *forwardedCheck, req *buck
 	return storeOnlyDecision(d)(c.runMultiCheck(ctx, mc, k.expired))
 }
 
-// newTake returns an OpTake whose overall timeout (Timeout) outlasts the budget, so that this node
-// learns the outcome even after the caller gives up.
+// newTake returns an OpTake whose Timeout outlasts the budget, so that this node learns the outcome
+// even after the caller gives up.
 func (f *forwarder) newTake(now bucket.Instant, budget *retryBudget) *protocol.Request {
 	q := f.peers.NewRequest(protocol.OpTake)
 	f.setWaits(q, now, budget)
@@ -146,8 +147,8 @@ func awaitRequest(ctx context.Context, q *protocol.Request) error {
 	}
 }
 
-// awaitRequestOrLate is awaitRequest, but also returns when q is late. The transport owns q until it is
-// finished.
+// awaitRequestOrLate is awaitRequest, but also returns when q is late: past its Wait and MaxWait.
+// The transport owns q until it is finished.
 func awaitRequestOrLate(ctx context.Context, q *protocol.Request) (finished bool, err error) {
 	select {
 	case <-q.Finished():

@@ -72,7 +72,7 @@ func (f *forwarder) forwardToHolder(ctx context.Context, q *protocol.Request, p 
 	}
 }
 
-// noHolderError returns the error for an exhausted retry budget. err is the last Request's, or nil.
+// noHolderError returns the error for an exhausted retry budget. err is the last attempt's, or nil.
 func noHolderError(ctx context.Context, p ring.Partition, err error) error {
 	switch {
 	case ctx.Err() != nil:
@@ -111,7 +111,7 @@ func (f *forwarder) forwardToMember(ctx context.Context, q *protocol.Request, m 
 	return nil
 }
 
-// recordHealth does not count a member as lost if it is only slow with sync work.
+// recordHealth updates m's health from the outcome of q, unless m is only slow with sync work.
 func (f *forwarder) recordHealth(m *peers.Member, q *protocol.Request, sent bucket.Instant) {
 	isSync := q.Op == protocol.OpSettle || q.Checks[0].Request.Durability == bucket.Sync
 	isLoaded := errors.Is(q.Err, protocol.ErrPeerBusy) || errors.Is(q.Err, protocol.ErrPeerSilent) && peers.IsSlow(f.self.now().Sub(sent), q.MaxWait)
@@ -120,7 +120,8 @@ func (f *forwarder) recordHealth(m *peers.Member, q *protocol.Request, sent buck
 	}
 }
 
-// awaitSlowRequest is peers.AwaitLate for a Request that may wait for m's heir or disk.
+// awaitSlowRequest is peers.AwaitLate for a request that may wait for m's heir or disk. It reports
+// whether q has finished.
 func (f *forwarder) awaitSlowRequest(ctx context.Context, m *peers.Member, q *protocol.Request, sent bucket.Instant, isWanted func() bool) bool {
 	return peers.AwaitLate(ctx.Done(), q, func() {
 		if !peers.IsSlow(f.self.now().Sub(sent), q.MaxWait) {
@@ -171,6 +172,7 @@ func (f *forwarder) onNotHolder(from ring.Member, q *protocol.Request, previous 
 	return next != from && next != previous && next != ""
 }
 
+// onExit tells the core that m has exited or left, so that q's partitions are routed elsewhere.
 func (f *forwarder) onExit(m ring.Member, q *protocol.Request) {
 	f.driver.Step(func(c *core.Core, _ bucket.Instant) {
 		for i := range q.Checks {

@@ -42,7 +42,8 @@ type holder struct {
 }
 
 // errUncertain means that other checks may still refund the missing tokens. Package holds tracks
-// those refundable charges (holds), and marks such a denial with a nonzero ticket.
+// those refundable charges (holds), and marks such a denial with a nonzero ticket: see
+// protocol.Response.Ticket.
 var errUncertain = errors.New("other checks hold the missing tokens")
 
 // needsRetry reports whether the error of a local take calls for the full retry path.
@@ -134,7 +135,7 @@ func (h *holder) refundLocal(now bucket.Instant, id holds.ID, checks []protocol.
 }
 
 func (h *holder) resetLocal(p ring.Partition, key string) (dropped <-chan struct{}, err error) {
-	h.store.State(h.self.now(), int(p), key) // closes a period that has just ended, so that the reset spares its spend
+	h.store.State(h.self.now(), int(p), key) // closes a period that has just ended, so that the reset keeps its spend on record
 	if err := h.store.Reset(int(p), key); err != nil {
 		return nil, err
 	}

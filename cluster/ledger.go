@@ -56,7 +56,7 @@ func (n *Node) addLedgerProblems(to *Status) {
 	if n.ledger.WasDamaged() {
 		to.State.Skipped++
 	}
-	if to.Ledger.Untrusted != "" && to.JoinError == "" { // its advice works only after a join
+	if to.Ledger.Untrusted != "" && to.JoinError == "" { // the fix that it suggests works only after a join
 		to.Warnings = append(to.Warnings, to.Ledger.Untrusted)
 	}
 }

@@ -53,7 +53,7 @@ func (l *Lookup) scanTime() time.Duration {
 	return scanWait
 }
 
-// LookupResult are one node's response to a Lookup.
+// A LookupResult is one node's response to a Lookup.
 type LookupResult struct {
 	Node ring.Member `json:"-"`
 	Err  error       `json:"-"` // why the lookup failed, or nil
@@ -87,7 +87,7 @@ type lookupResponse struct {
 	Scanning bool          `json:"scanning,omitempty"` // poll again
 	Busy     bool          `json:"busy,omitempty"`     // the scan queue is full
 
-	Page    []ListedKey `json:"page,omitempty"`    // the keys from lookupRequest.Offset on; the findings follow the last page
+	Page    []ListedKey `json:"page,omitempty"`    // the keys from lookupRequest.Offset on; Result follows the last page
 	Expired bool        `json:"expired,omitempty"` // the remaining pages were dropped
 }
 
@@ -152,7 +152,8 @@ func (n *Node) Levels(ctx context.Context, keys []store.Match) (map[string]store
 	return levels, err
 }
 
-// awaitFindings polls m, because a blocking request would delay heartbeats and replication.
+// awaitFindings polls m for the result of q, because a blocking request would delay heartbeats and
+// replication.
 func (n *Node) awaitFindings(ctx context.Context, m *peers.Member, q lookupRequest) (LookupResult, error) {
 	end := n.self.now() + bucket.Instant(q.Lookup.scanTime())
 	var listed []ListedKey

@@ -20,10 +20,10 @@ const listWait = 15 * time.Second
 // A Listing requests all keys that match a pattern, with their levels.
 type Listing struct {
 	Pattern  store.Pattern `json:"pattern"`
-	Previous bool          `json:"previous,omitempty"` // the figures of the last period: see store.Store.scanPrevious
+	Previous bool          `json:"previous,omitempty"` // list the previous period: see store.Scan.Previous
 
 	// Batch makes a member stop after about that many keys, and set LookupResult.HasMore. 0 means all
-	// keys. Skip has the bits of the partitions that earlier batches have searched.
+	// keys. Skip is a bitmap of the partitions that earlier batches have searched.
 	Batch int    `json:"batch,omitempty"`
 	Skip  []byte `json:"skip,omitempty"`
 }

@@ -11,8 +11,8 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// A node serves a Lookup, an operator's query of its keys and recent requests, with LookupResult. Key
-// scans are slow, so they run in the background while the requester polls.
+// This file serves a Lookup, an operator's query of a node's keys and recent requests. Key scans
+// are slow, so they run in the background while the requester polls.
 
 const (
 	maxScannedKeys       = 10_000 // for one pattern
@@ -68,7 +68,7 @@ func (n *Node) onLookup(q lookupRequest) ([]byte, error) {
 	}
 }
 
-// pollScan starts q's scan, or returns its next page, or finally its findings.
+// pollScan starts q's scan, or returns its next page, or finally its result.
 func (n *Node) pollScan(now bucket.Instant, q lookupRequest) lookupResponse {
 	job := scan.Job[ListedKey, *LookupResult]{ID: q.Scan, Deadline: now + bucket.Instant(q.Lookup.scanTime())}
 	job.Run = func(ctx context.Context) ([]ListedKey, *LookupResult) {
@@ -87,7 +87,7 @@ func (n *Node) pollScan(now bucket.Instant, q lookupRequest) lookupResponse {
 	}
 }
 
-// runScan omits buckets without a quorum, because they may be stale.
+// runScan runs the slow parts of l. Without a quorum it omits buckets, because they may be stale.
 func (n *Node) runScan(ctx context.Context, l *Lookup, deadline bucket.Instant) *LookupResult {
 	now := n.self.now()
 	ctx, cancel := context.WithTimeout(ctx, deadline.Sub(now))

@@ -16,7 +16,7 @@ import (
 
 func (c Config) hasSeeds() bool { return len(c.Seeds) > 0 || c.FindSeeds != nil }
 
-// hasFixedAddress reports whether others may know the node's gossip address from an earlier run.
+// hasFixedAddress reports whether others may know the node's gossip address from before a restart.
 func (c Config) hasFixedAddress() bool {
 	return !strings.HasSuffix(c.Gossip, ":0") || c.GossipAdvertise != "" || c.GossipTransport != nil
 }

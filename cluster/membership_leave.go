@@ -144,10 +144,10 @@ func (n *Node) awaitReplicas(ctx context.Context) error {
 	return wait.Poll(ctx, func() bool { return !driver.Read(n.driver, (*core.Core).MustStay) || !n.peers.View().HasOtherHolder() })
 }
 
-// gatewayNotice is how long the last holders wait for news of gateways that are also stopping.
+// gatewayNotice is how long the last holders wait to learn of gateways that are also stopping.
 const gatewayNotice = time.Second
 
-// Finishing is the time between HandOver and Leave in which a node completes long requests. The
+// Finishing is the phase between HandOver and Leave in which a node completes long requests. The
 // node keeps its vote if the cluster would otherwise tolerate one failure less. Its methods are
 // safe for concurrent use, and do not block.
 type Finishing struct {

@@ -136,7 +136,7 @@ func (n *Node) Forget(ctx context.Context, ids []ring.Member, sure bool) (err er
 		return fmt.Errorf("%w: %s", ErrUnsure, strings.Join(unsure, ", "))
 	}
 	n.membership.forgetMembers(ids)
-	_, _ = n.Reports(ctx, func(ring.Member) ReportQuery { return ReportQuery{Forget: ids} }) // if this is lost, a member keeps looking
+	_, _ = n.Reports(ctx, func(ring.Member) ReportQuery { return ReportQuery{Forget: ids} }) // if this is lost, a member keeps probing for them
 	n.self.log.Warn("members forgotten; buckets stored only on them are lost", "peer", ids)
 	return nil
 }

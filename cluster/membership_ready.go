@@ -95,7 +95,7 @@ func (r *readiness) memberAttrs() []any {
 }
 
 // awaitMembers waits until the core's view has all gossiped members; a core that believes it is
-// alone lacks no partition. The wait is bounded, because members may be gone.
+// alone would not wait for any partition. The wait is bounded, because members may be gone.
 func (r *readiness) awaitMembers(ctx context.Context) error {
 	if err := wait.Poll(ctx, func() bool { return r.viewHasAll(nil) }); err != nil {
 		return err
@@ -295,8 +295,9 @@ func (r *readiness) duplicateAddressProblems(v *peers.View, duplicates []gossip.
 	return lines
 }
 
-// isolatingRejections returns nil if any other holder is reachable, or if the only other one is at
-// fault. On mutual distrust, the newer node is at fault.
+// isolatingRejections returns the rejections that cut this node off from the holders. It returns
+// nil if any other holder is reachable, or if the only other one is at fault. On mutual distrust,
+// the newer node is at fault.
 func (r *readiness) isolatingRejections(v *peers.View, rejections map[ring.Member]protocol.Refusal) (all []protocol.Refusal) {
 	isFaulty := false
 	for _, m := range v.Holders() {
@@ -316,11 +317,13 @@ func (r *readiness) isolatingRejections(v *peers.View, rejections map[ring.Membe
 	return all[:min(len(all), maxProblems)]
 }
 
-// successionWait is an embedded node's drain timeout, and leaves time until Start gives up.
+// successionWait bounds awaitSuccessions. It equals an embedded node's drain timeout, and ends
+// before noria.Start gives up.
 const successionWait = 20 * time.Second
 
 // awaitSuccessions makes a new RoleAuto node wait while leaving holders hand off to their successors,
-// and until those have replicas and votes. The next wave of a rollout would take the CPU time for that.
+// and until those have replicas and votes. That holds back a rollout's next wave, which would
+// compete with them for CPU.
 func (r *readiness) awaitSuccessions(ctx context.Context) error {
 	if r.self.config.Role != RoleAuto {
 		return nil

@@ -70,7 +70,7 @@ type Node struct {
 	voterFile *persist.VoterFile
 	unknown   unknownSpend
 
-	chargeNow chan struct{} // signaled when a holder recovers, or a new one collects charges
+	chargeNow chan struct{} // wakes the charger when a holder recovers, or a new one collects charges
 
 	forwarder  forwarder
 	checker    checker

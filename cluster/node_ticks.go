@@ -14,8 +14,8 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// runCore ticks the core every timing.Tick while there is work, and otherwise for each heartbeat.
-// On exit it waits for Guard.Go's goroutines.
+// runCore ticks the core, the partition ownership state machine, every timing.Tick while there is
+// work, and otherwise for each heartbeat. On exit it waits for Guard.Go's goroutines.
 func (n *Node) runCore(ctx context.Context) error {
 	defer n.guard.Close()
 	hasAnnounced := false

@@ -20,11 +20,11 @@ type replica struct {
 	d    *bucket.Decision
 	end  bucket.Instant // deadline of the response
 
-	clears bool // a bucket.Cleared settlement
+	clears bool // a settlement with the outcome bucket.Cleared
 }
 
 // change converts c for the Committer. Only settlements, blocks, resets and takes that would
-// otherwise be rejected wait for a late heir. The others wait until soon at most.
+// otherwise be rejected wait for a late heir. The others wait at most until the deadline soon.
 func (c *replica) change(soon bucket.Instant) commit.Change {
 	change := commit.Change{
 		SyncChange: core.SyncChange{
@@ -44,7 +44,7 @@ func (c *replica) change(soon bucket.Instant) commit.Change {
 }
 
 // addSettled appends the replica that s must wait for. The Decision becomes Degraded if replication
-// fails, and is nil if none is needed.
+// fails, and is nil if s needs no replication.
 func (h *holder) addSettled(all []replica, p ring.Partition, s *bucket.Settlement, end bucket.Instant) ([]replica, *bucket.Decision) {
 	if !h.store.MayBeSync(h.self.now(), int(p), s.Key, s.ID) {
 		return all, nil
@@ -106,9 +106,9 @@ func (h *holder) onNoReplica(ctx context.Context, c *replica) (hasFailed bool) {
 	case c.op != protocol.OpTake:
 		c.d.Degraded = true
 		return c.op != protocol.OpCredit && c.op != protocol.OpDrain // their callers get the degraded decision
-	case c.d.BanBegan: // the denial is right anyway, and the next tick sends the ban
+	case c.d.BanBegan: // the denial stands, and the next tick replicates the ban
 		return false
-	case c.req.OnLost == bucket.Allow && ctx.Err() == nil: // a caller that has gone is not admitted
+	case c.req.OnLost == bucket.Allow && ctx.Err() == nil: // a canceled request is not admitted
 		h.fallback.markDegraded(c.d)
 		return false
 	}

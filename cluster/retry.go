@@ -47,7 +47,7 @@ type multiCheck struct {
 
 	began       bucket.Instant   // start of the current attempt
 	firstRound  bucket.Instant   // start of the first round
-	retakeUntil bucket.Instant   // when a take with an unknown outcome forbids resends; 0 if none
+	retakeUntil bucket.Instant   // resend deadline after a charge with an unknown outcome; 0 if none
 	original    []bucket.Request // reqs as the caller passed them; nil before the first round
 
 	rejected  int             // the request that OnLost denied in the last round
@@ -231,7 +231,8 @@ func (mc *multiCheck) mustRestart() bool {
 }
 
 // mayChargeTwice reports whether a resend could add to a charge that is too old to refund. That
-// takes a stall of this node, or a long Config.HolderWait. It knows only of charges with a hold ID.
+// requires a stall of this node, or a long Config.HolderWait. It knows only of charges with a hold
+// ID.
 func (mc *multiCheck) mayChargeTwice() bool {
 	return mc.retakeUntil != 0 && mc.checker.self.now() >= mc.retakeUntil
 }

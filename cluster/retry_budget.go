@@ -22,8 +22,8 @@ const (
 	minBackoffStep = 500 * time.Microsecond
 	maxBackoffStep = 384 * time.Millisecond
 
-	// wokenAge is how long a woken request counts as having waited. Many are woken together, so
-	// they do not start from the shortest backoff.
+	// A request is woken from its backoff when a holder may be back. It then counts as having waited
+	// for wokenAge, so that the many woken together do not start from the shortest backoff.
 	wokenAge = 20 * time.Millisecond
 
 	// maxWakes is how often a request is woken. Holders change constantly during a rollout, and each
@@ -43,7 +43,7 @@ type retryBudget struct {
 	since   bucket.Instant  // start of the budget, or the last wakeup
 	woken   <-chan struct{} // from Waiters.Next, after the last backoff
 	wakes   int
-	tickets map[ring.Member]uint64 // identifies each holder's last provisional denial
+	tickets map[ring.Member]uint64 // each holder's last protocol.Response.Ticket
 }
 
 // newShortRetryBudget returns a budget for background work, which does not wait for a silent

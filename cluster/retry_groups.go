@@ -12,7 +12,7 @@ import (
 type group struct {
 	m         *peers.Member   // nil if no active holder is known
 	previous  ring.Member     // the member that was tried before m, or ""
-	rejection peers.Rejection // the last one of its requests, in any round
+	rejection peers.Rejection // the last NotHolder response without a better member, in any round
 	only      int             // the partition of all its requests, or anyPartition
 	reqs      []int           // indexes into multiCheck.reqs
 	hold      uint64          // identifies the charge for a refund; 0 if it is not refundable

@@ -14,7 +14,8 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// These requests of a multiCheck need no forwarding: this node owns their keys, or has leases.
+// This file decides the requests of a multiCheck that need no forwarding, because this node holds
+// their keys or has leases.
 
 func (mc *multiCheck) needsReplica(g *group) bool {
 	return slices.ContainsFunc(g.reqs, func(i int) bool { return mc.reqs[i].Durability == bucket.Sync })

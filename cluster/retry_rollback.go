@@ -11,8 +11,8 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// A check that fails must return the tokens that it has taken. A group, its requests to one holder,
-// can be refunded if it has a hold: an ID that the peer request gave the charge.
+// A check that fails must return the tokens that it has taken. A group, the check's requests to one
+// holder, can be refunded if it has a hold: an ID for its charge (protocol.Request.Hold).
 
 // rollBack refunds all charges, including uncertain ones, and waits for the holders that are not
 // late. holds.Refunds retries unconfirmed refunds, at whichever member then holds the partition.
@@ -62,7 +62,8 @@ func (mc *multiCheck) rollBack(ctx context.Context) {
 	}
 }
 
-// abandon stops waiting for g's Request. The holder may still execute it, so a hold gets a refund.
+// abandon stops waiting for g's peer request. The holder may still execute it, so a hold gets a
+// refund.
 func (mc *multiCheck) abandon(g *group) {
 	g.endTrace(protocol.Decided, protocol.ErrPeerSilent)
 	mc.refundLater(g)
@@ -118,8 +119,8 @@ func (h *holder) sendQueuedRefund(to ring.Member, r *holds.Refund) (await func(c
 	}
 }
 
-// onRefundResponse reports whether m's response completes the refund, and releases q. It learns
-// from a redirect.
+// onRefundResponse reports whether m's response completes the refund, and releases q. A redirect
+// updates the routes.
 func (f *forwarder) onRefundResponse(m *peers.Member, q *protocol.Request, sent bucket.Instant) bool {
 	defer f.peers.ReleaseRequest(q)
 	reply := f.peers.Classify(m, q)

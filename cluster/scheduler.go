@@ -39,7 +39,7 @@ func (s schedulerNetwork) Holder(key string) (string, error) {
 		return "", ErrNotReady
 	}
 	p := v.Table.Partition(ring.Hash(key))
-	switch m := cmp.Or(s.driver.HolderOf(p), v.Member(v.Table.Target(p))); { // a handoff is no reason for a warning
+	switch m := cmp.Or(s.driver.HolderOf(p), v.Member(v.Table.Target(p))); { // the target covers a handoff, which is not an error
 	case s.driver.Outage().IsCertain():
 		return "", errSchedulerQuorum
 	case m == nil:
@@ -51,7 +51,7 @@ func (s schedulerNetwork) Holder(key string) (string, error) {
 	}
 }
 
-// Send makes one peer request. Wait is its timeout for a silent node, and MaxWait for a slow one.
+// Send implements schedule.Network with one OpSchedule request.
 func (s schedulerNetwork) Send(node string, body []byte) ([]byte, error) {
 	v := s.peers.View()
 	if v == nil {

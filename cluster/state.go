@@ -39,8 +39,8 @@ var ErrStateDir = protocol.ErrStateDir
 // StateOwner returns the name of the node whose state is in dir, or "" if it has none.
 func StateOwner(dir string) string { return snapshot.Owner(dir) }
 
-// openState opens the directory and creates the journal. It may raise the boot number, so it must
-// run first.
+// openState opens the directory and creates the journal. It may raise the incarnation number
+// (boot), so it must run first.
 func (n *Node) openState() (err error) {
 	c := &n.self.config
 	if c.StateDir != "" {
@@ -102,7 +102,8 @@ func (n *Node) stateStatus() *StateStatus {
 }
 
 // commitCoreMessages commits the journal after a batch of core messages. On failure it rejects the
-// awaited sync changes. Handoffs are accepted anyway, because their sender may be leaving.
+// sync changes, whose indexes in reqs are in awaited. Handoffs are accepted anyway, because their
+// sender may be leaving.
 func (n *Node) commitCoreMessages(reqs []protocol.Request, awaited []int) {
 	err := n.journal.Commit()
 	if err == nil {

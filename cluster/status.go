@@ -33,7 +33,7 @@ type Status struct {
 	Members       []MemberStatus `json:"members"`                  // sorted by ID, including this node
 	Partitions    int            `json:"partitions"`               // partitions held
 	Wanted        int            `json:"wanted"`                   // partitions assigned but not yet held
-	Deciding      bool           `json:"deciding"`                 // a quorum hears this node; false at a gateway
+	Deciding      bool           `json:"deciding"`                 // a quorum acknowledges this node; false at a gateway
 	Outage        time.Duration  `json:"outage_ns"`                // time without a quorum, during which on_lost applies; or 0
 	Holders       int            `json:"holders"`                  // holders that count for the quorum, including missing ones
 	Missing       []ring.Member  `json:"missing,omitempty"`        // counted holders that disappeared without leaving, sorted
@@ -277,8 +277,8 @@ type Place struct {
 	Term      protocol.Term  `json:"term"`   // last known
 }
 
-// Locate locates key. Errors wrap ErrNotReady or bucket.ErrKey. It may take milliseconds, so do not
-// call it per request.
+// Locate returns key's partition and the members responsible for it. Errors wrap ErrNotReady or
+// bucket.ErrKey. It may take milliseconds, so do not call it per request.
 func (n *Node) Locate(key string) (_ Place, err error) {
 	defer n.guard.Catch(&err)
 	v := n.peers.View()
@@ -311,6 +311,7 @@ func (n *Node) Targets() (members []ring.Member, targets []uint16) {
 	return slices.Clone(v.Table.Members()), targets
 }
 
+// impairment returns Status.Impaired. isHeard means that a quorum acknowledges this node.
 func (s Status) impairment(h core.Health, isHeard bool) string {
 	hasSteppedDown := s.SteppedDown == s.Node
 	switch {

@@ -8,9 +8,10 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// Epochs hash only the inputs of a table, so nodes whose ring libraries differ believe that they
-// agree. Fingerprints reveal it, and are constant, so membership changes cause no false report.
-// Such a node is reported but not rejected, because it would then enforce every limit on its own.
+// A ring's epoch hashes only the inputs of its table, so nodes with different ring libraries can
+// have equal epochs but different tables. ring.Fingerprint detects that. It is constant, so
+// membership changes cause no false report. Such a node is reported but not rejected, because it
+// would then enforce every limit on its own.
 
 // otherRings returns the first few members of v whose ring library computes other tables than this
 // node's. It skips those that announce no fingerprint.

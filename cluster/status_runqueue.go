@@ -16,7 +16,7 @@ const (
 	// runQueueSamples are taken about a second apart. A stall of any length spoils only one or two.
 	runQueueSamples = 11
 
-	// slowRunQueue is the delay at which peers begin to take this node for silent.
+	// slowRunQueue is the delay at which peers begin to consider this node silent.
 	slowRunQueue = timing.PeerWait
 )
 

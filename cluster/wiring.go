@@ -97,7 +97,7 @@ func (n *Node) connectRequestPath() {
 	maxKeys, _ := n.store.Capacity()
 	shares := share.New(n.self.base, maxKeys)
 	n.forwarder = forwarder{self: &n.self, peers: n.peers, driver: n.driver}
-	n.forwarder.lastHold.Store(n.self.boot) // above every Request.Hold of earlier runs, which other nodes may still remember
+	n.forwarder.lastHold.Store(n.self.boot) // above every Request.Hold of earlier incarnations, which other nodes may still remember
 	n.borrower = lease.New(lender{&n.forwarder}, telemetry.SampleEvery, n.hot.AddLeased)
 
 	n.denials = denials.Cache{Routes: n.driver, View: n.peers.View, Now: n.self.now, Hot: n.hot, PeerWait: n.self.config.PeerWait}
