@@ -7,13 +7,13 @@ import (
 	"github.com/noriahq/noria/cluster/internal/timing"
 )
 
-// Default intervals of core.Config: ticks, holder heartbeats (heartbeat) and gateway heartbeats (gatewayHeartbeat).
+// Default intervals of core.Config.
 const (
 	Tick             = timing.Tick
 	heartbeat        = timing.Heartbeat
 	gatewayHeartbeat = timing.GatewayHeartbeat
 
-	// idleHeartbeat replaces heartbeat when idle.
+	// idleHeartbeat is the heartbeat interval of an idle holder.
 	idleHeartbeat = timing.Fence / timing.HeartbeatsPerFence
 )
 
@@ -90,8 +90,9 @@ func (f Fleet) ReplicaBytes() float64 {
 	return changed*(ChangeBytes+float64(f.KeyLen)) + parcels*ParcelBytes + f.Replicas()*(CoreMessageBytes+LimitBytes+EmptyResponseBytes)
 }
 
-// A Change is the cluster-wide cost of one holder joining or leaving. A node requests its new
-// partitions from all others with claims.
+// A Change is the cluster-wide cost of one holder joining or leaving. A claim is a node's request
+// for its new partitions, sent to all others. A recheck is a claim for partitions that it already
+// holds.
 type Change struct {
 	Claims    float64 // claim messages, including rechecks of held partitions
 	Moved     float64 // partitions handed off

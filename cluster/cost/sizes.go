@@ -10,12 +10,12 @@ const (
 	EmptyResponseBytes = 47 // an empty response
 	statusBytes        = 34 // the voter status in a heartbeat or its response
 
-	ParcelBytes  = 20 // overhead of one partition in a message
+	ParcelBytes  = 20 // overhead of one partition's chunk (parcel) in a message
 	StateBytes   = 11 // a bucket without its key
 	ChangeBytes  = 12 // a changed bucket without its key
 	LimitBytes   = 17 // a limit, which a message contains once
 	ClaimedBytes = 1  // a partition in a claim (a handoff request); one more from 64 holders
-	PlaceBytes   = 5  // a partition in a claim response
+	PlaceBytes   = 5  // a core.PartitionInfo in a claim response
 )
 
 // HeartbeatBytes returns a holder's heartbeat bytes per second, in both directions.

@@ -133,7 +133,8 @@ func (b *Borrower) Spend(now bucket.Instant, l *Lease, r *bucket.Request, d *buc
 	return b.take(now, l, r, d, nil)
 }
 
-// A Hold reserves tokens for an all-or-nothing check. Call either Keep or PutBack, once.
+// A Hold is leased tokens that an all-or-nothing check has taken and may put back. Call either Keep
+// or PutBack, once.
 type Hold struct {
 	lease  *Lease
 	tokens core.Hold

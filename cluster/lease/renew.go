@@ -36,7 +36,7 @@ var ErrHeldHere = errors.New("this node holds the key")
 // A Renewal requests or returns leased tokens.
 type Renewal struct {
 	Partition ring.Partition
-	Request   bucket.Request // Cost is the desired total; 0 ends the lease
+	Request   bucket.Request // Cost is the desired total of tokens; 0 ends the lease
 	Serial    uint64         // increases per key
 	Kept      int64          // unspent tokens kept
 	Returned  int64          // tokens returned
@@ -48,7 +48,7 @@ type Loan struct {
 	Holder   ring.Member
 	Level    int64         // tokens left in the bucket
 	Leased   int64         // total leased to the node
-	SetAside int64         // reserved for the next renewal
+	SetAside int64         // granted at the next renewal, once the holder's heir has recorded them
 	Lease    time.Duration // validity, from when the request was sent; 0 means core.LeaseFor
 }
 
@@ -60,7 +60,8 @@ const (
 
 	partialGrantBackoff = 50 * time.Millisecond
 
-	// pendingGrantBackoff is the initial backoff while tokens are reserved but not yet granted.
+	// pendingGrantBackoff is the initial backoff while tokens are set aside (Loan.SetAside) but not
+	// yet granted.
 	pendingGrantBackoff = 5 * time.Millisecond
 )
 
@@ -171,7 +172,7 @@ func failedRenewalBackoff() time.Duration { return 2 * core.LeaseOver(core.Lease
 func (b *Borrower) returnLease(ctx context.Context, l *Lease, r Renewal, sent bucket.Instant) {
 	l.returned = true
 	b.remove(l)
-	r.Returned = l.tokens.End(sent) // sent even if 0, to release reserved tokens
+	r.Returned = l.tokens.End(sent) // sent even if 0, to release tokens that are set aside
 	if l.lastRenewalFailed && int64(sent) < l.notBefore.Load() {
 		return // see failedRenewalBackoff
 	}
@@ -189,7 +190,7 @@ func (l *Lease) onGrant(sent, now bucket.Instant, r Renewal, loan Loan) {
 	notBefore := int64(now)
 	switch {
 	case loan.Leased >= want:
-	case loan.Leased <= r.Kept && loan.SetAside > 0: // reserved, and about to be granted
+	case loan.Leased <= r.Kept && loan.SetAside > 0: // set aside, and about to be granted
 		l.backoff = min(max(2*l.backoff, pendingGrantBackoff), partialGrantBackoff)
 		notBefore += int64(l.backoff)
 	default:

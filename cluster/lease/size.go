@@ -25,7 +25,7 @@ type sizing struct {
 	isSized     bool           // false until the first renewal
 	granted     int64          // tokens after the last grant
 	forecast    float64        // estimated tokens per lookahead
-	backoff     time.Duration  // last wait for reserved tokens
+	backoff     time.Duration  // last wait for tokens that are set aside
 }
 
 // firstSize sizes a new lease for count checks per hotWindow.

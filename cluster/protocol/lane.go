@@ -16,8 +16,8 @@ type Lane uint8
 // The lanes.
 const (
 	LaneChecks     Lane = iota // operations on buckets that need no heir or disk, and OpSchedule
-	LaneSync                   // those that may; refunds and settlements share it with their takes, so as not to overtake them
-	LaneHeartbeats             // other non-Durable requests with a Body
+	LaneSync                   // those that may need them; refunds and settlements share it with their takes, so as not to overtake them
+	LaneHeartbeats             // other requests with a Body that are not Durable
 	LaneMoves                  // Durable requests: replicas and handoffs
 )
 

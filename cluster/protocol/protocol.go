@@ -15,7 +15,7 @@
 //     or response with [ErrRequiredField]. Use that if skipping the field would give a wrong result.
 //  2. Encode it. For a Request or Response, edit transport/peerpb/peer.proto, run "make generate", and
 //     extend requestwire.go or responsewire.go in transport/peer. Ledger messages, scheduler messages
-//     and gossip metadata use cluster/protocol. Package core encodes the bodies of OpCoreMessage.
+//     and gossip metadata use [AppendTagged]. Package core encodes the bodies of OpCoreMessage.
 //     Tests named TestEvery...FieldIsEncoded fail until the field is encoded or listed as local.
 //  3. For a required field, raise newestVersion, and send the field only to members that announce that
 //     version in their gossip metadata. Put it in a response only if the request asked for it, because
@@ -83,8 +83,8 @@ type Transport interface {
 
 // A Peer carries Requests to one member.
 type Peer interface {
-	// Send sends req without blocking, and owns it until req.Done. That is called exactly once, from any
-	// goroutine, possibly before Send returns.
+	// Send sends req without blocking, and owns it until it calls req.Done. It does so exactly once,
+	// from any goroutine, possibly before Send returns.
 	Send(req *Request)
 
 	// ResetBackoff reports that the member is alive, so the peer skips its reconnect backoff.
@@ -118,7 +118,7 @@ type DeferringHandler interface {
 	HandleOrDefer(from ring.Member, reqs []Request) (deferred []DeferredRequest, next func(ctx context.Context) []DeferredRequest)
 }
 
-// A DeferredRequest gets its response after those to the rest of its batch.
+// A DeferredRequest gets its response later than the rest of its batch.
 type DeferredRequest struct {
 	Index   int      // in the batch
 	Request *Request // a copy for the response; the request's strings are invalid

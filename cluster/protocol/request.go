@@ -20,7 +20,7 @@ const (
 	OpTake              Op = iota // charge all checks or none
 	OpRefund                      // roll back the OpTake with the same Hold
 	OpReset                       // refill the buckets
-	OpCoreMessage                 // deliver Body, a message between cores
+	OpCoreMessage                 // deliver Body, a message of package core (partition ownership)
 	OpCharge                      // charge costs already incurred, even beyond the available tokens
 	OpInvalidateDenials           // invalidate the keys' cached denials; sent to every node
 	OpLend                        // top up a lease of the first key to Cost, and take back Returned
@@ -28,7 +28,7 @@ const (
 	OpReport                      // run the query in Body
 	OpCredit                      // refund the only check's Cost, up to the burst
 	OpDrain                       // take up to the only check's Cost
-	OpCollect                     // deliver pending charges to the sender, the Partitions' new holder
+	OpCollect                     // deliver the charges of degraded requests to the sender, their new holder
 	OpInquire                     // report whether the receiver may still refund the only check's key
 	OpLedger                      // sync the overrides and API keys in Body
 	OpSchedule                    // deliver Body, a batch of scheduler messages
@@ -67,8 +67,8 @@ type Check struct {
 
 	Request bucket.Request
 
-	// BlockFor is the duration of an OpBlock. An OpInvalidateDenials has it if the key was blocked, so that
-	// the peer also ends its lease.
+	// BlockFor is the duration of an OpBlock. An OpInvalidateDenials has it if the key is blocked, so
+	// that the peer also ends its lease.
 	BlockFor time.Duration
 
 	// Renew and Outcome are those of an OpSettle's bucket.Settlement.
@@ -109,8 +109,8 @@ type Request struct {
 	// In a Lane that may block, Timeout also covers an unsent request to a live peer, which sees it in Wait.
 	Timeout time.Duration
 
-	// Hold, if not 0, identifies an OpTake's charge, which the same node's OpRefund can roll back
-	// for some seconds. Each node's Holds strictly increase. An OpInquire covers the receiver's
+	// Hold, if not 0, identifies an OpTake's charge, which the same node's OpRefund can roll back for
+	// a few seconds. Each node's Hold values strictly increase. An OpInquire covers the receiver's
 	// takes up to Hold.
 	Hold uint64
 
@@ -129,7 +129,8 @@ type Request struct {
 	// Lease, for OpLend, is the requested duration from the time of sending. 0 means 500ms.
 	Lease time.Duration
 
-	// Checks has 1 to MaxChecks entries, or none if Op.HasBody returns true. An OpRefund has the checks of its OpTake.
+	// Checks has 1 to MaxChecks entries, or none if Op.HasBody. An OpRefund has the checks of its
+	// OpTake.
 	Checks []Check
 
 	// Body has 1 to MaxBody opaque bytes if Op.HasBody, and is otherwise empty. The transport owns it
@@ -198,9 +199,9 @@ type Response struct {
 	Status ResponseStatus
 
 	// Failure is set if the operation failed because its change is not durable. An OpTake is then
-	// Decided and denied, and its sender must refund it. An OpCoreMessage is Invalid. An OpSettle, OpCharge
-	// or OpBlock gets NotHolder, so that it is repeated.
-	// A sync OpReset is Decided, because repeating it would erase new spend.
+	// Decided and denied, and its sender must refund it. An OpCoreMessage gets Invalid. An OpSettle,
+	// OpCharge or OpBlock gets NotHolder, so that it is repeated. A sync OpReset is Decided, because
+	// repeating it would erase new spend.
 	Failure ReplicaFailure
 
 	// MayRefund, for OpInquire, reports whether the peer may still send a refund.
@@ -226,7 +227,8 @@ type Response struct {
 	// missing tokens. The sender must not cache it, and retries with this ticket.
 	Ticket uint64
 
-	// MayCacheDenial, for OpSettle and OpCredit, reports whether other nodes may cache a denial of a refunded key.
+	// MayCacheDenial, for OpSettle and OpCredit, reports whether other nodes may have cached a denial
+	// of a refunded key.
 	MayCacheDenial bool
 
 	// Lease, for OpLend, is how long after the request Leased may be spent. 0 means 500ms.

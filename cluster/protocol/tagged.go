@@ -24,7 +24,7 @@ func AppendTagged(b []byte, number uint64, value []byte) []byte {
 }
 
 // ReadTagged passes each field in b to read, with a value that aliases b. A nil read knows no fields.
-// The error for an unknown required field wraps protocol.ErrRequiredField.
+// The error for an unknown required field wraps ErrRequiredField.
 func ReadTagged(b []byte, read func(number uint64, value []byte) (isKnown bool)) error {
 	for r := (varint.Reader[[]byte]{Rest: b}); len(r.Rest) > 0; {
 		number, value := r.Uint(), r.Prefixed()

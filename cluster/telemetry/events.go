@@ -24,7 +24,7 @@ import (
 // An Event is a change of membership, partition ownership or the ledger (overrides, grants and API
 // keys), or a budget threshold, as observed by one node.
 type Event struct {
-	// Seq starts at 1 in each run of Node.
+	// Seq starts at 1 each time Node starts.
 	Seq uint64 `json:"seq"`
 
 	// At is by Node's clock.
@@ -211,8 +211,8 @@ func (e *Events) AddMoves(moves map[core.Move]int) {
 	e.lastMove = now
 }
 
-// Flush logs debounced moves, and any change in whether this node decides. Call it frequently until
-// it reports that no moves remain.
+// Flush logs debounced partition moves, and whether this node has lost or regained its quorum, as
+// given by decides. Call it frequently until it reports that no moves remain.
 func (e *Events) Flush(decides bool) (isDone bool) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -318,7 +318,7 @@ func (e *Events) All() []Event {
 func (e *Events) After(seq uint64, limit int) (next []Event, lost int, more <-chan struct{}) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if seq > e.last { // seq is from another run
+	if seq > e.last { // seq is from before a restart
 		seq = e.last
 	}
 	if oldest := e.last - uint64(len(e.buffer)); seq < oldest {

@@ -25,7 +25,7 @@ const (
 // A Who identifies the sender of a request: by ID, or by address if it has no ID. The zero value is an unknown sender.
 type Who struct {
 	ID       string     `json:"id,omitempty"`
-	Namesake bool       `json:"namesake,omitempty"` // the ID, from a token or proxy, collides with an API key's
+	Namesake bool       `json:"namesake,omitempty"` // the ID, from a token or proxy, equals that of an API key
 	Address  netip.Addr `json:"address,omitzero"`
 }
 

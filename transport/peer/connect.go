@@ -120,7 +120,7 @@ func (l *link) lossLevel(err error) slog.Level {
 	return l.t.losses.level(l.id, l.t.now())
 }
 
-// reachable lets the caller log each loss only once.
+// reachable reports whether l is not yet lost, so that the caller logs each loss only once.
 func (l *link) reachable() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -10,8 +10,8 @@ import (
 )
 
 // A handler may defer the responses that wait long for an heir: see protocol.DeferringHandler. The
-// server then sends the others and a notice, and reads the next batch. The notice frees the
-// client's slot.
+// server then sends the others and a notice, and reads the next batch. The notice frees one of the
+// client's slots for batches in flight (maxInFlight).
 
 const (
 	// maxDeferredChecks bounds the checks that a server has deferred for all peers, to about 50 MB.

@@ -1,4 +1,5 @@
-// Package peer implements protocol.Transport over gRPC: it forwards requests (protocol.Request) between nodes.
+// Package peer implements protocol.Transport over gRPC: it carries each protocol.Request to another
+// node.
 //
 // This package is for building servers. Applications use transport/noria.
 //
@@ -13,7 +14,7 @@
 //
 // Every request completes in bounded time, set by three of its fields:
 //   - Wait is the base timeout, extended by three measured round trips and while the peer sends anything.
-//   - Most caps those extensions.
+//   - MaxWait caps those extensions.
 //   - Timeout, if longer, lets a sent request be reported as late and still get its response.
 //
 // A dead, stalled or overloaded peer delays requests only once. They then fail fast, unsent, until

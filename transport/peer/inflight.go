@@ -9,10 +9,10 @@ import (
 	"github.com/noriahq/noria/cluster/protocol"
 )
 
-// This file tracks requests to a peer (protocol.Request) until they complete or time out. Each has
-// three timeouts: Wait is the idle timeout, MaxWait caps its extensions while the peer is active, and
-// Timeout is the overall timeout. A request that is past the first two but within Timeout is
-// late: its caller is notified, and can still get the response.
+// This file tracks each protocol.Request until it completes or times out. It has three timeouts:
+// Wait is the idle timeout, MaxWait caps its extensions while the peer is active, and Timeout is
+// the overall timeout. A request that is past the first two but within Timeout is late: its caller
+// is notified, and can still get the response.
 
 // maxInFlight bounds the batches awaiting a response. With one, the peer idles while responses
 // travel. More makes batches smaller, and each costs as much as 30 requests.
@@ -25,7 +25,7 @@ const lowLatencyRTT = 300 * time.Microsecond
 type inFlightBatches struct {
 	next     uint64 // next sequence number
 	batches  [maxInFlight]batch
-	deferred []batch // by the peer, which serves later ones meanwhile
+	deferred []batch // those that the peer has deferred: see deferred.go
 }
 
 func (f *inFlightBatches) all(yield func(*batch) bool) {
@@ -129,7 +129,8 @@ func (f *inFlightBatches) oldest() instant {
 	return first
 }
 
-// claim removes and appends the n requests from seq on, with nil for finished ones, and returns their batch.
+// claim removes and appends the n requests from seq on, with nil for expired ones, and returns
+// their batch.
 func (f *inFlightBatches) claim(seq uint64, n int, requests []*protocol.Request) (_ []*protocol.Request, of *batch, err error) {
 	for b := range f.all {
 		from := seq - b.first
@@ -150,8 +151,8 @@ func (f *inFlightBatches) claim(seq uint64, n int, requests []*protocol.Request)
 	return requests, nil, fmt.Errorf("numbers %d to %d: %w", seq, seq+uint64(n)-1, errUnknownRequest)
 }
 
-// expire returns the expired requests and the next deadline. Dead ones are removed, though their
-// batches still await responses. Late ones keep waiting.
+// expire returns the expired requests and the next deadline. Those past all timeouts (dead) are
+// removed, though their batches still await responses. Late ones keep waiting.
 func (f *inFlightBatches) expire(m moment, heard lastContact) (dead, late []*protocol.Request, next instant) {
 	next = never
 	for b := range f.all {
@@ -247,8 +248,7 @@ func (e *entry) expiredUnsent(m moment, heard lastContact) bool {
 	return false
 }
 
-// extendAsLate extends an expired e to Request.Timeout, the timeout for late responses, unless that
-// has passed too.
+// extendAsLate extends an expired e to Request.Timeout, unless that has passed too.
 func (e *entry) extendAsLate(m moment) bool {
 	end := after(e.created, e.request.Timeout)
 	if end <= max(e.maxDeadline, m.now) {

@@ -47,10 +47,10 @@ func (p *laneSet) IsSlow(least, most time.Duration) bool {
 	return connected != 0 && p.t.now()-connected < most
 }
 
-// Send implements protocol.Peer. It queues the request req in its lane.
+// Send implements protocol.Peer. It queues req in its lane.
 func (p *laneSet) Send(req *protocol.Request) { p.links[p.t.lanes.Pick(p.id, req)].forward(req) }
 
-// ResetBackoff implements protocol.Peer. The member is alive again, so its links skip their reconnect
+// ResetBackoff implements protocol.Peer. The member is alive, so its links skip their reconnect
 // backoff.
 func (p *laneSet) ResetBackoff() {
 	for _, l := range p.links {

@@ -12,9 +12,9 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// A protocol.Request is a request to a peer, and its Wait is the base timeout. A late request has timed
-// out but can still get its response. Op.HasBody marks control messages, whose queued bytes MaxTold
-// bounds. The alarm is the timer that expires requests on all links.
+// This file queues requests for one peer and detects when it falls silent. A request's Wait is its
+// base timeout. A late request has timed out but can still get its response (inflight.go). The
+// alarm is the timer that expires requests on all links.
 
 // state is a link's view of its peer.
 type state uint8
@@ -90,7 +90,7 @@ type link struct {
 	due          atomic.Int64 // written under mu; lower bound on deadlines
 }
 
-// A contact is what all links to a peer have measured. Its fields are instants.
+// A contact has the measurements that all links to a peer share. Its fields have the type instant.
 type contact struct {
 	connected  atomic.Int64 // first accepted connection, or 0
 	receivedAt atomic.Int64 // last message, or 0
@@ -107,7 +107,7 @@ func newLink(t *Transport, id ring.Member, addr string, lane protocol.Lane, c *c
 	return l
 }
 
-// forward queues request req or fails it immediately.
+// forward queues req or fails it immediately.
 func (l *link) forward(req *protocol.Request) {
 	if err := l.queueRequest(req); err != nil {
 		l.t.count.failed.Add(1)
@@ -247,9 +247,9 @@ func (l *link) keepsLateRequests(now instant) bool {
 	return l.lane.MayBlock() && now-max(l.waitingSince, instant(l.contact.receivedAt.Load())) < blockingLaneSilence
 }
 
-// markSilent marks the peer silent if all its links were quiet for an expired request's base
-// timeout (Wait), or this one for the maximum timeout (MaxWait) minus Wait. The subtraction allows for
-// a message just after the request. Lower bounds spare slow peers. The caller holds mu.
+// markSilent marks the peer silent if all its links were quiet for an expired request's Wait, or
+// this link for MaxWait minus Wait. The subtraction allows for a message just after the request.
+// Lower bounds spare slow peers. The caller holds mu.
 func (l *link) markSilent(now instant, dead []*protocol.Request) {
 	if l.silent {
 		return

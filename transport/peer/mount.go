@@ -82,7 +82,7 @@ func (m *Mount) enter(ctx context.Context) (*mounted, func(), error) {
 	return current, current.running.Done, nil
 }
 
-// Greet implements peerpb.PeerServer. It exchanges node identities and versions.
+// Greet implements peerpb.PeerServer. It returns this node's identity and protocol versions.
 func (m *Mount) Greet(ctx context.Context, r *peerpb.GreetRequest) (*peerpb.GreetResponse, error) {
 	current, leave, err := m.enter(ctx)
 	if err != nil {

@@ -20,8 +20,8 @@ import (
 )
 
 // A relay is a tunnel, like HTTP's CONNECT: it copies bytes between a stream and a new connection
-// to the target. TLS and the hellos are end to end, so a relay cannot vouch for a node. Each tunnel
-// has its own connections, so a dead target blocks nothing else.
+// to the target. TLS and the hellos are end to end, so a relay cannot impersonate a node. Each
+// tunnel has its own connections, so a dead target blocks nothing else.
 
 const (
 	tunnelChunk = 32 << 10 // maximum bytes per frame

@@ -28,7 +28,8 @@ const stuckAfter = time.Second
 // connection. It acts once until the next response, because each stream to a node with a hung disk
 // blocks a reader there.
 //
-// The caller holds flightMu. No sent request may be waiting, or its retry could be charged twice.
+// heard is the time of the peer's last message on any stream. The caller holds flightMu. No sent
+// request may be waiting, or its retry could be charged twice.
 func (l *link) replaceIfStuck(heard instant) {
 	if heard-l.inFlight.oldest() >= stuckAfter && !l.isStuck.Swap(true) {
 		signal(l.renew)

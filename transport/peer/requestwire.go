@@ -20,7 +20,7 @@ const (
 	checkBytes   = 207
 )
 
-// maxEncodedSize bounds the size of request req in bytes, or fails if no peer would accept it.
+// maxEncodedSize bounds the encoded size of req in bytes, or fails if no peer would accept it.
 func maxEncodedSize(req *protocol.Request) (int, error) {
 	if err := validateBody(req); err != nil {
 		return 0, fmt.Errorf("%w: %w", protocol.ErrInvalidRequest, err)

@@ -18,8 +18,8 @@ import (
 	"github.com/noriahq/noria/transport/peerpb"
 )
 
-// This file serves peers. Greet exchanges handshakes (hellos), and Talk streams batches of requests
-// (protocol.Request) and their responses.
+// This file serves peers. The Greet RPC returns this node's handshake (hello), and the Talk RPC
+// streams frames: batches of requests, and their responses.
 
 type service struct {
 	peerpb.UnimplementedPeerServer
@@ -214,7 +214,7 @@ type responder struct {
 	bad      []malformedRequest
 	deferred deferredBatch
 	sent     int // responses encoded or deferred for frame
-	good     int // those of them to well-formed requests
+	good     int // the part of sent that is for well-formed requests
 }
 
 type malformedRequest struct {

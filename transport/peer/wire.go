@@ -186,7 +186,8 @@ func end(b []byte, at int) []byte {
 	return b
 }
 
-// A frame has valid framing and undecoded items.
+// A frame is one stream message (peerpb.Frame), split into its fields. The hello, requests and
+// responses are still encoded.
 type frame struct {
 	hello     []byte
 	hasHello  bool
