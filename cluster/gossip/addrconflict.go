@@ -26,8 +26,9 @@ const (
 	confirmAfter     = 10 * time.Second // enough to detect the death of the address's previous user
 )
 
-// addrConflicts tracks reported AddrConflicts. One may just be a dead previous user of the address, so it
-// is confirmed only if it responded, is younger than this node, or was reported for confirmAfter.
+// addrConflicts tracks reported conflicts. The other node may just be a dead previous user of the
+// address, so a conflict is confirmed only if that node responded, started later than this one, or
+// was reported for confirmAfter.
 type addrConflicts struct {
 	mu   sync.Mutex
 	seen map[AddrConflict]*sighting // guarded by mu

@@ -22,8 +22,9 @@ const (
 	electionPause   = 150 * time.Millisecond
 )
 
-// repeatsOf gives a succession only the last repeat. It is not urgent, and the repeats of a whole
-// rollout wave would take the CPU time that its handoffs need.
+// repeatsOf returns how often s is gossiped again. The replacement of a retiring holder gets only
+// the last repeat. It is not urgent, and the repeats of a whole rollout batch would take the CPU
+// time that its handoffs need.
 func repeatsOf(s ElectionState) int {
 	if s.Retiring || s.Seat != "" {
 		return 1
@@ -31,8 +32,7 @@ func repeatsOf(s ElectionState) int {
 	return electionRepeats
 }
 
-// announceChanges broadcasts local metadata changes, including the election state (ElectionState), until
-// ctx ends.
+// announceChanges broadcasts local metadata changes, including the ElectionState, until ctx ends.
 func (g *Gossip) announceChanges(ctx context.Context, list memberList) {
 	announced, repeats := g.ElectionState(), 0
 	for {

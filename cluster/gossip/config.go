@@ -39,8 +39,9 @@ type Config struct {
 	// ID is the node's name: 1 to 128 bytes, printable.
 	ID ring.Member
 
-	// Boot identifies a run of the node and must increase with each restart. Default: the clock in
-	// nanoseconds. After a clock rollback, peers prefer the old run until they detect its failure.
+	// Boot identifies an incarnation (process lifetime) of the node, and must increase with each
+	// restart. Default: the clock in nanoseconds. After a clock rollback, peers prefer the old
+	// incarnation until they detect its failure.
 	Boot uint64
 
 	// Bind is the IP:port to listen on, with UDP and TCP. Port 0 picks a free one; an empty IP

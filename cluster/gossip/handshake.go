@@ -21,7 +21,7 @@ type handshake struct {
 	Name    string `json:"name"`            // see nameOf
 	Gossip  string `json:"gossip"`          // advertised address
 	Members int    `json:"members"`         // size of its cluster, including itself
-	Knows   bool   `json:"knows,omitempty"` // in responses: the requester's current run is or was a member
+	Knows   bool   `json:"knows,omitempty"` // in responses: the requester's current incarnation is or was a member
 }
 
 const (
@@ -87,8 +87,8 @@ func (g *Gossip) serveHandshake(w *joinTransport, r io.Reader, conn net.Conn) {
 	}
 }
 
-// knowsRun reports whether the run (one process lifetime of a node) with the given name is a member
-// or is missing.
+// knowsRun reports whether the incarnation with the given name (see nameOf) is a member or is
+// missing.
 func (r *roster) knowsRun(name string) bool {
 	id, boot, err := parseName(name)
 	if err != nil {
@@ -112,7 +112,7 @@ func (c Config) gossipKeys() [][]byte {
 	return nil
 }
 
-// sealHandshake returns i length-prefixed, and encrypted if gossip is.
+// sealHandshake encodes i with a length prefix, and encrypts it if gossip is encrypted.
 func (c Config) sealHandshake(i handshake, aad string) ([]byte, error) {
 	b, err := json.Marshal(i)
 	if err != nil {

@@ -23,9 +23,9 @@ const (
 	lateClose = time.Second
 )
 
-// Identify returns the run (process lifetime) of the node at addr, an IP:port, without joining it.
-// It blocks for up to Config.streamTimeout to connect. Then it calls onAccept, and blocks for up to
-// 13 s more.
+// Identify returns the incarnation (process lifetime) of the node at addr, an IP:port, without
+// joining it. It blocks for up to Config.streamTimeout to connect. Then it calls onAccept, and
+// blocks for up to 13 s more.
 //
 // The error wraps ErrSilent if the connection stays open for 12 s without a response. Other errors
 // mean that ctx ended, or that the connection was refused, timed out, closed, or is not gossip.

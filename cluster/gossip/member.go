@@ -16,7 +16,8 @@ type Member struct {
 	// ID is the node's name, stable across restarts.
 	ID ring.Member
 
-	// Boot identifies a run of the node, and increases with each restart.
+	// Boot identifies an incarnation (process lifetime) of the node, and increases with each
+	// restart.
 	Boot uint64
 
 	// Peer is the host:port for forwarded checks.
@@ -98,8 +99,8 @@ func checkID(id ring.Member) error {
 	return nil
 }
 
-// nameOf returns a memberlist name that is unique per run. Otherwise memberlist would miss restarts
-// faster than failure detection.
+// nameOf returns a memberlist name that is unique per incarnation. Otherwise memberlist would miss
+// restarts faster than failure detection.
 func nameOf(id ring.Member, boot uint64) string {
 	return string(id) + "/" + strconv.FormatUint(boot, 10)
 }

@@ -10,9 +10,10 @@ import (
 // probePings is the number of pings in a probe, so that one lost packet does not fail it.
 const probePings = 3
 
-// Probe reports whether this run (process lifetime) of m responds at its gossip address, over UDP
-// or TCP. Another run at that address does not count. Probe blocks for at most Config.ProbeTimeout,
-// and does not change the member set. It returns false if ctx ends first, or if g is not running.
+// Probe reports whether this incarnation (process lifetime) of m responds at its gossip address,
+// over UDP or TCP. Another incarnation at that address does not count. Probe blocks for at most
+// Config.ProbeTimeout, and does not change the member set. It returns false if ctx ends first, or if
+// g is not running.
 func (g *Gossip) Probe(ctx context.Context, m Member) bool {
 	ctx, cancel := context.WithTimeout(ctx, g.config.ProbeTimeout)
 	defer cancel()

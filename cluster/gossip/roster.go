@@ -15,15 +15,15 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// A roster tracks live and missing members by run: one process lifetime, identified by ID and Boot.
-// It is written under memberlist's lock, so its methods never block or call out.
+// A roster tracks live and missing members by incarnation: one process lifetime, identified by ID
+// and Boot. It is written under memberlist's lock, so its methods never block or call out.
 type roster struct {
 	self      string        // name of this node
 	changed   chan struct{} // coalesces change notifications
 	hasHidden chan struct{}
 
 	mu        sync.Mutex
-	alive     []*Member               // sorted by ID, and the newest run of each ID first; guarded by mu
+	alive     []*Member               // sorted by ID, and the newest incarnation of each ID first; guarded by mu
 	missing   map[ring.Member]Missing // guarded by mu
 	hidden    map[string]Member       // by name; see hideReplacedBy; guarded by mu
 	changedAt time.Time               // last change of alive; guarded by mu
@@ -68,9 +68,10 @@ func (r *roster) putLocked(name string, m Member) {
 	r.signalChange()
 }
 
-// hideReplacedBy hides m's earlier runs until they respond to a probe. memberlist may list a killed
-// one for seconds, and it would become the member again when m leaves. m must have just shown that
-// it is alive, because after a clock rollback the lower boot is the live one. The caller holds mu.
+// hideReplacedBy hides m's earlier incarnations until they respond to a probe. memberlist may list a
+// killed one for seconds, and it would become the member again when m leaves. m must have just shown
+// that it is alive, because after a clock rollback the lower boot is the live one. The caller holds
+// mu.
 func (r *roster) hideReplacedBy(m *Member) {
 	r.alive = slices.DeleteFunc(r.alive, func(old *Member) bool {
 		name := nameOf(old.ID, old.Boot)
@@ -89,7 +90,7 @@ func (r *roster) hiddenRuns() []Member {
 	return slices.Collect(maps.Values(r.hidden))
 }
 
-// unhide has no effect if memberlist has dropped the run meanwhile.
+// unhide has no effect if memberlist has dropped the incarnation meanwhile.
 func (r *roster) unhide(name string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -98,7 +99,7 @@ func (r *roster) unhide(name string) {
 	}
 }
 
-// probeHidden restores the hidden runs that are alive, until ctx ends.
+// probeHidden restores the hidden incarnations that are alive, until ctx ends.
 func (g *Gossip) probeHidden(ctx context.Context) {
 	for {
 		select {

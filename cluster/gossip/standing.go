@@ -34,7 +34,7 @@ type ElectionState struct {
 // MaxDomain is the largest length of a failure domain or a zone, in bytes.
 const MaxDomain = 64
 
-// IncarnationID returns a nonzero ID for this run of the member.
+// IncarnationID returns a nonzero ID for this process lifetime of the member.
 func (m Member) IncarnationID() uint64 { return xxhash.Sum64String(nameOf(m.ID, m.Boot)) | 1 }
 
 // ElectionState returns this node's election state.

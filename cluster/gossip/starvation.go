@@ -19,9 +19,9 @@ const (
 	minRunQueueWait = 20 * time.Millisecond
 )
 
-// A loadAwareTransport extends the timeouts of memberlist's TCP exchanges while this process or
-// its peers are starved of CPU. memberlist suspects a member only after its fallback ping over TCP has failed, so
-// a busy node probes more slowly and accuses no healthy member, as Lifeguard intends.
+// A loadAwareTransport extends the timeouts of memberlist's TCP exchanges while this process or its
+// peers are starved of CPU. memberlist suspects a member only after its fallback ping over TCP has
+// failed, so a busy node probes more slowly and suspects no healthy member, as Lifeguard intends.
 //
 // memberlist's own health score cannot do this. It also rises when members really fail, so a high
 // AwarenessMaxMultiplier delays the detection of further failures.

@@ -47,7 +47,7 @@ const (
 type Change struct {
 	core.SyncChange
 	Deadline  bucket.Instant
-	IsUrgent  bool // it goes first, and a full queue accepts it
+	IsUrgent  bool // it has priority, and a full queue accepts it
 	FailsFast bool // it does not wait for an heir that is late
 }
 
@@ -74,8 +74,9 @@ func (w *waiter) retry(at bucket.Instant) {
 	wait.Signal(w.woken)
 }
 
-// awaitsMerge reports whether w, which has lost its partition, is in a copy that was set aside after a
-// split brain. The merge will add its charge, so a retry is free only once the holder has its ID.
+// awaitsMerge reports whether w, whose partition this node has lost, is in a copy that was set aside
+// after a split brain. Merging that copy adds w's charge, so a retry is deduplicated only once the
+// holder has its request ID.
 func (w *waiter) awaitsMerge(n *core.Core) bool {
 	return w.ID != "" && !w.FailsFast && n.IsUnmerged(w.Partition)
 }

@@ -16,7 +16,8 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// Routes is what a Cache reads of the core. Its methods take no lock.
+// Routes is a Cache's access to partition ownership. IsLate reports a stall of this node. Its
+// methods take no lock.
 type Routes interface {
 	Route(p ring.Partition) (ring.Member, protocol.Term)
 	Holds(p ring.Partition) bool
@@ -128,8 +129,8 @@ func (d *Cache) findKey(h uint64, key string) *Denial {
 	return nil
 }
 
-// put caches e, unless key was invalidated since sent. A non-nil old makes it a compare-and-swap. A
-// nil e deletes.
+// put caches e, unless key was invalidated after the request was sent. A non-nil old makes it a
+// compare-and-swap. A nil e deletes.
 func (d *Cache) put(h uint64, key string, e, old *Denial, sent bucket.Instant) {
 	s := d.setOf(h)
 	s.mu.Lock()
@@ -189,8 +190,8 @@ func Lifetime(r *bucket.Request, d *bucket.Decision) time.Duration {
 	return min(wait, timing.MaxDenial)
 }
 
-// FromResponse returns the denial to cache for the holder's decision on r, or nil. A response with
-// a Ticket is provisional, and is not cached.
+// FromResponse returns the denial to cache for the holder's decision on r, or nil. A response with a
+// Ticket is not cached, because a pending refund may reverse it: see package holds.
 func (d *Cache) FromResponse(sent bucket.Instant, p ring.Partition, r *bucket.Request, dec *bucket.Decision, resp *protocol.Response) *Denial {
 	wait := min(Lifetime(r, dec), timing.MaxDenialTTL)
 	if wait <= 0 || resp.Ticket != 0 {

@@ -14,9 +14,9 @@ import (
 
 // Deny denies r, whose key has hash h, if a cached denial applies.
 //
-// If that has expired, one caller gets it back, and must query the holder and pass the denial to
-// OnResponse, whatever the response. The others wait for that refresh. Waits are bounded by
-// PeerWait and end; noWait skips them.
+// If that has expired, one caller gets it as the result expired, and must query the holder and pass
+// the denial to OnResponse, whatever the response. The others wait for that refresh. Waits last at
+// most PeerWait, and not beyond end; noWait skips them.
 func (d *Cache) Deny(
 	ctx context.Context, h uint64, r *bucket.Request, end bucket.Instant, noWait bool,
 ) (dec bucket.Decision, isDenied bool, expired *Denial) {
@@ -102,7 +102,7 @@ func (d *Cache) OnResponse(h uint64, key string, sent bucket.Instant, expired, n
 		return
 	}
 	expired.next = next
-	// too few tokens for all waiters
+	// If the tokens left do not cover all waiters, let only as many through as they cover.
 	if next == nil && expired.cost > 0 && !expired.limit.HasBan() && left/expired.cost <= expired.waiting.Load() {
 		keep = expired.withPermits(max(left/expired.cost, 1))
 	}

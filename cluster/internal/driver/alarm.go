@@ -9,14 +9,15 @@ import (
 	"github.com/noriahq/noria/cluster/internal/timing"
 )
 
-// An alarm schedules the core's next tick. The zero value is closed, and safe for concurrent use.
+// An alarm schedules the core's next tick. The zero value has no timer, and does nothing. It is safe
+// for concurrent use.
 type alarm struct {
 	mu    sync.Mutex
 	timer clock.Timer // nil while closed; guarded by mu
-	due   time.Time   // zero during a tick that nothing has woken; guarded by mu
+	due   time.Time   // zero during a tick, until the next one is scheduled; guarded by mu
 }
 
-// ringWithin moves the next tick up, unless it is due sooner.
+// ringWithin schedules the next tick in d, unless it is due sooner.
 func (a *alarm) ringWithin(d time.Duration) {
 	a.mu.Lock()
 	defer a.mu.Unlock()

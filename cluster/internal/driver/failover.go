@@ -17,9 +17,10 @@ const promotionWait = 10 * time.Second
 // It is guarded by Driver.mu.
 type Failover struct {
 	progress
-	unopened int // takeovers that still collect charges
+	unopened int // takeovers not served yet, because they wait for other nodes' degraded charges
 }
 
+// A progress has the figures of one failover.
 type progress struct {
 	lost           []ring.Member  // holders that left the view
 	wasDraining    bool           // lost is one holder, which has probably handed off everything
@@ -50,7 +51,7 @@ func (f *Failover) OnView(now bucket.Instant, old, v *peers.View) {
 	}
 }
 
-// addLost blames a draining holder only if no other is lost.
+// addLost records m as lost. A draining holder counts as the cause only if no other is lost.
 func (f *Failover) addLost(now bucket.Instant, m *peers.Member) {
 	switch {
 	case len(f.lost) == 0, f.wasDraining && f.promoted+f.cold == 0:
@@ -61,7 +62,8 @@ func (f *Failover) addLost(now bucket.Instant, m *peers.Member) {
 	f.lostAt = now
 }
 
-// onStep ignores takeovers without a lost holder, such as those of a restart from disk.
+// onStep counts the takeovers of one Step. The logged counts omit those without a lost holder, such
+// as those of a restart from disk.
 func (f *Failover) onStep(moves map[core.Move]int, takeovers []core.Takeover) {
 	f.unopened += len(takeovers)
 	if len(f.lost) > 0 {

@@ -8,8 +8,8 @@ import (
 	"github.com/noriahq/noria/cluster/internal/timing"
 )
 
-// An Outage is a period without a quorum. It ends when more than half of the holders hear this
-// holder, or are visible to this gateway.
+// An Outage is a period without a quorum. It ends when more than half of the holders acknowledge
+// this holder's heartbeats, or are visible to this gateway.
 type Outage struct {
 	since  atomic.Int64 // start Instant plus 1; 0 if none
 	voters atomic.Int64

@@ -23,8 +23,8 @@ func (d *Driver) Decides(now bucket.Instant) bool { return d.core.Decides(now) }
 // maxUnnoticedStall is how long a holder can stall between two heartbeats without noticing.
 const maxUnnoticedStall = 300 * time.Millisecond
 
-// DecidesOn is Decides for a take under l. It keeps the core ticking only if another node's share of l
-// could gain a token during an unnoticed stall.
+// DecidesOn is Decides for a request under l. It keeps the core ticking only if another node's share
+// of l (see package share) could gain a token during an unnoticed stall.
 func (d *Driver) DecidesOn(now bucket.Instant, l *bucket.Limit) bool {
 	if share.IsRate(l) && l.Tokens <= int64(l.Per/maxUnnoticedStall) || l.KeepsHistory() {
 		return d.core.DecidesQuietly(now)
@@ -44,7 +44,8 @@ func (d *Driver) StalledSince(now bucket.Instant, p ring.Partition) (bucket.Inst
 	return core.StalledSince(d.core, now, p)
 }
 
-// Counted returns how many nodes split a lost holder's limits, without locking.
+// Counted returns N, the number of nodes that may each admit 1/N of a lost holder's limits. It takes
+// no lock.
 func (d *Driver) Counted() int { return d.core.Counted() }
 
 // Await gives p priority because a request waits for it, without locking.
@@ -130,14 +131,16 @@ func (d *Driver) HolderIndex(v *peers.View, p ring.Partition) int {
 	return v.Self
 }
 
-// CollectAfterStall starts collecting what other nodes admitted for p during a stall, if needed.
+// CollectAfterStall starts collecting the charges that other nodes admitted for p while this node
+// stalled, if needed.
 func (d *Driver) CollectAfterStall(p ring.Partition) {
 	if _, hasStalled := d.core.UnreconciledSince(p); hasStalled && !d.core.IsStallReported() {
 		d.Step(func(c *core.Core, _ bucket.Instant) { c.ReportStall() })
 	}
 }
 
-// IsHolder reports whether this node holds p. Unlike Holds, it is also true while the node still waits for charges.
+// IsHolder reports whether this node holds p. Unlike Holds, it is also true while the node waits for
+// the charges that others admitted without it.
 func (d *Driver) IsHolder(p ring.Partition) bool {
 	holder, _ := d.core.Route(p)
 	return holder == d.core.Self

@@ -1,6 +1,6 @@
-// Package election promotes candidates (RoleAuto gateways) to holders, adding timing to package
-// roles' rules. It only reads the core, and changes the node's standing: the role metadata that it
-// gossips.
+// Package election promotes candidates (RoleAuto gateways) to holders. Package roles has the rules,
+// and this package decides when to apply them. It only reads the core, and changes the
+// gossip.ElectionState that the node announces.
 package election
 
 import (
@@ -49,11 +49,11 @@ type Election struct {
 }
 
 const (
-	// promotionDelay lets a failover finish, and nodes that start together meet.
+	// promotionDelay lets a failover finish, and nodes that start together discover each other.
 	promotionDelay = 2 * time.Second
 
-	// bootstrapDelay applies instead without any holder. It lets candidates announce that they lost
-	// a quorum (Stranded).
+	// bootstrapDelay applies instead if there is no holder. It lets candidates announce that they
+	// are cut off from a quorum: see gossip.ElectionState.Stranded.
 	bootstrapDelay = time.Second
 
 	// Once all voters have exited, checks are waiting, and one new holder serves sooner than many
@@ -111,7 +111,7 @@ func (e *Election) Begin(g *gossip.Gossip, members []gossip.Member) {
 	}
 }
 
-// Review updates this node's standing for v, the core's view, which may be nil.
+// Review updates this node's election state for v, the core's view, which may be nil.
 func (e *Election) Review(g *gossip.Gossip, v *peers.View) {
 	if v == nil || e.config.Gateway {
 		return
@@ -211,8 +211,8 @@ func (e *Election) promote(g *gossip.Gossip, seat ring.Member) {
 	g.SetElectionState(gossip.ElectionState{Seat: seat})
 }
 
-// reviewNeeds announces how many holders the keys need, unless partitions are moving. The number
-// falls only by two or more, to avoid flapping.
+// reviewNeeds announces how many holders the cluster needs for its key count, unless partitions are
+// moving. The number falls only by two or more, to avoid flapping.
 func (e *Election) reviewNeeds(g *gossip.Gossip, v *peers.View, s gossip.ElectionState) {
 	at, isTarget := v.Table.Index(e.config.Self)
 	if !isTarget || time.Since(e.needsAt) < estimateInterval {

@@ -17,9 +17,10 @@ import (
 
 // A RoleAuto holder retires before leaving: it names a successor, which takes its ring position.
 //
-// Each rollout wave costs the holders CPU, so waves and handoffs alternate. A holder names its
-// successor after the wave, which also brings the best candidates (gateways that can become
-// holders). New nodes become ready only after those holders have left, which delays the next wave.
+// A rollout replaces nodes in batches, called waves. Each wave costs the holders CPU, so waves and
+// handoffs alternate. A holder names its successor after the wave, which also brings the best
+// candidates (gateways that can become holders). New nodes become ready only after those holders
+// have left, which delays the next wave.
 //
 // The holders of one wave name their successors together. Taking turns would cost a view change
 // for each, and send replicas to holders that are about to leave.
@@ -33,26 +34,27 @@ const (
 	// still be starting.
 	waveWait = 2 * time.Second
 
-	// admissionTime before its timeout, a holder names its successor regardless.
+	// When only admissionTime is left until its timeout, a holder names its successor regardless.
 	admissionTime = 2 * time.Second
 
 	// successorWait bounds the whole wait. The other holders then get the partitions.
 	successorWait = 12 * time.Second
 )
 
-// A retirement's non-atomic fields belong to the caller of Review.
+// A retirement is this node's search for a successor. Its non-atomic fields belong to the caller of
+// Review.
 type retirement struct {
 	began    time.Time
 	joinedAt time.Time       // when a node last joined
-	runs     map[uint64]bool // the RunIDs last seen
+	runs     map[uint64]bool // the IncarnationIDs last seen
 
 	isUrgent  atomic.Bool // AwaitSuccessor is about to time out
 	isSettled atomic.Bool // this node has a successor, or goes without one
 	isOver    atomic.Bool // this node has handed over its partitions
 }
 
-// mayNameSuccessor needs gossip's latest members, because the view is frozen while they churn.
-// isLate means that CPU is short.
+// mayNameSuccessor reports whether the rollout wave is over. It needs gossip's latest members,
+// because the view is frozen while they churn. isLate means that CPU is short.
 func (r *retirement) mayNameSuccessor(now time.Time, members []gossip.Member, self ring.Member, isLate bool) bool {
 	runs, isWave := make(map[uint64]bool, len(members)), false
 	for _, m := range members {
@@ -73,7 +75,8 @@ func (r *retirement) mayNameSuccessor(now time.Time, members []gossip.Member, se
 	return now.Sub(r.joinedAt) >= quietPeriod || waited >= maxQuietWait
 }
 
-// reviewRetirement names a successor. It is done once that is a voter, or there will be none.
+// reviewRetirement names a successor. It is done once the successor is a voter, or there will be
+// none.
 func (e *Election) reviewRetirement(g *gossip.Gossip, members []gossip.Member, self gossip.Member) {
 	r := &e.retirement
 	if r.isSettled.Load() {

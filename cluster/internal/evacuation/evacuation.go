@@ -23,10 +23,12 @@ import (
 )
 
 const (
-	// stuckAfter is how long a handoff may be impossible in the second half of the drain.
+	// stuckAfter is how long a handoff may stay impossible, in the second half of the drain, before
+	// the node evacuates.
 	stuckAfter = time.Second
 
-	// leadRoundTrips is how long an evacuation may take, since a connection may have to open first.
+	// leadRoundTrips is the time allowed for an evacuation, in round trips. A connection may have to
+	// open first.
 	leadRoundTrips = 6
 
 	// defaultWait stands in for a drain deadline if there is none.
@@ -70,9 +72,9 @@ func (e *Evacuator) IsAnyStaying() (is bool) {
 	return is || e.config.Peers.View().HasOtherHolder()
 }
 
-// TimeLeft returns how long a drain that began at began may wait until it has to evacuate. That
-// takes the last tenth of ctx's time, or up to half of it on a slow node. A handoff that could
-// finish by itself may use half of the latter, because an evacuation of the rest is faster still.
+// TimeLeft returns how long a drain that started at began may wait until it has to evacuate. The
+// evacuation gets the last tenth of ctx's time, or up to half on a slow node. That extra time is
+// halved if the handoff is forecast to finish in time, because evacuating the rest is faster still.
 func (e *Evacuator) TimeLeft(ctx context.Context, began time.Time) time.Duration {
 	end, hasDeadline := ctx.Deadline()
 	if !hasDeadline {

@@ -27,8 +27,8 @@ type Holder struct {
 	Zone   string      // "" if unknown
 	Boot   uint64      // its start time
 
-	// Position orders holders before Seat does. If it is unrelated to Boot, each holder finds an heir
-	// nearby, so that a join or a leave changes few others.
+	// Position is the first sort key of the holders, and Seat the second. If it is unrelated to
+	// Boot, each holder finds an heir nearby, so that a join or a leave changes few others.
 	Position uint64
 }
 
@@ -96,7 +96,7 @@ func domainsOf(all []Holder) domainMap {
 	return d
 }
 
-// hasChoice reports whether some of the other holders offer self as safe an heir as all of them do.
+// hasChoice reports whether the subset some offers self as safe an heir as the full list all does.
 func (d domainMap) hasChoice(self Holder, some, all []Holder) bool {
 	isApart := func(h Holder) bool { return !d.shared(self, h) }
 	return len(some) > 0 && slices.ContainsFunc(some, isApart) == slices.ContainsFunc(all, isApart)
@@ -166,7 +166,7 @@ func (c circle) match() []int {
 			return heirOf[i] >= 0
 		})
 	}
-	// No holder that keeps no replicas yet may back up these.
+	// For the holders still waiting, every eligible heir is taken.
 	waiting = slices.DeleteFunc(waiting, func(i int) bool { return c.trade(i, heirOf, load) })
 	for _, i := range waiting {
 		heirOf[i] = c.leastLoaded(i, load)

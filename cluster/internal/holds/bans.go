@@ -44,7 +44,7 @@ func (g *Grants) confirmBans(now bucket.Instant, items []store.Item, last uint64
 		if d.Allowed || d.Banned || !r.Limit.HasBan() || d.MayReturn(r.Cost) {
 			continue
 		}
-		d.Remaining += d.Reserved // holds and reservations may cure the denial together
+		d.Remaining += d.Reserved // holds and reservations together may refund enough
 		if g.TicketFor(now, ring.Partition(items[i].Partition), r, &d, last) == 0 {
 			r.Tentative, found = false, true
 		}

@@ -39,8 +39,8 @@ func (id ID) Attempt() (a store.Attempt) {
 	return a
 }
 
-// A Clock tells the time by which holds expire. It stops while no refund can arrive, and for
-// timing.RefundFor afterward, but lags by at most timing.MaxHoldPause. It is not safe for concurrent use.
+// A Clock measures the age of holds. It stops while no refund can arrive, and for timing.RefundFor
+// afterward, but lags by at most timing.MaxHoldPause. It is not safe for concurrent use.
 type Clock struct {
 	at, lastCall, resumeAt bucket.Instant
 }
@@ -61,7 +61,8 @@ func (c *Clock) Advance(now bucket.Instant, hasQuorum, isSlow bool) bucket.Insta
 	return c.at
 }
 
-// Config is all that this package may touch. Now, Routes, Store and Peers.View are called with a lock held.
+// Config has the package's dependencies. Now, Routes, Store and Peers.View are called with a lock
+// held.
 type Config struct {
 	Now    func() bucket.Instant
 	Routes interface {

@@ -8,8 +8,8 @@ import (
 	"github.com/noriahq/noria/bucket/store"
 )
 
-// receipts keeps peers' holds (refundable charges), bounded by count and age. The oldest is evicted
-// first, and stays charged.
+// receipts keeps the holds (refundable charges) that peers' requests took here, so that a refund can
+// find them by ID. It is bounded by count and age. The oldest is evicted first, and stays charged.
 type receipts struct {
 	mu    sync.Mutex
 	queue []receipt // queue[head:] has the entries, oldest first; guarded by mu
@@ -17,7 +17,8 @@ type receipts struct {
 	added int       // entries ever added; guarded by mu
 	holds int       // total over all entries; guarded by mu
 
-	// numbers has the count of earlier entries. It has no pointers, so that the garbage collector skips it.
+	// numbers has each entry's sequence number: the value of added at its insertion. It has no
+	// pointers, so that the garbage collector skips it.
 	numbers map[store.Attempt]int // guarded by mu
 }
 

@@ -23,7 +23,7 @@ type Refund struct {
 
 	until    bucket.Instant // when its hold expires, unless the holder lacks a quorum
 	isLate   bool           // counted as a failure
-	isRepeat bool           // already confirmed once, so not reviewed again
+	isRepeat bool           // already confirmed once, so Review does not resend it again
 }
 
 const (

@@ -25,9 +25,9 @@ const maxLedgerWait = 10 * time.Second
 // holders, it needs a complete gateway.
 //
 // The node skips silent members after maxLedgerWait, even if gossip drops them sooner, unless a
-// current member has reported entries. It stays incomplete until a later exchange. If trust, the
-// certainty that no revocation is missing, depends on absent nodes, it continues after
-// Config.QuorumWait, so that an ordered start proceeds.
+// current member has reported entries. Its copy stays incomplete until a later exchange. If absent
+// nodes are needed to rule out a missing revocation (see trustTracker), it continues after
+// Config.QuorumWait, so that nodes that start one by one can proceed.
 func (s *Syncer) awaitLedger(ctx context.Context) error {
 	select {
 	case <-ctx.Done():
@@ -83,7 +83,8 @@ func (s *Syncer) complete(outcomes []outcome, hasAll bool) {
 	}
 }
 
-// inherit adopts a member's distrust, unless the local copy is complete.
+// inherit marks the local copy as untrusted if the responding member's is, unless the local one is
+// complete: see trustTracker.
 func (s *Syncer) inherit(response *reconcile.Message) {
 	s.completing.Lock()
 	defer s.completing.Unlock()
@@ -111,7 +112,7 @@ func (c *missingCopies) record(outcomes []outcome) {
 	}
 }
 
-// hasOwnerIn reports whether a member of v has reported entries that have not come.
+// hasOwnerIn reports whether a member of v has reported entries that are not fetched yet.
 func (c *missingCopies) hasOwnerIn(v *peers.View) bool {
 	return slices.ContainsFunc(v.Members, func(m *peers.Member) bool { return c.hasEntries[m.ID] })
 }

@@ -58,7 +58,8 @@ func (t *trustTracker) distrust() {
 	}
 }
 
-// inherit adopts a member's distrust, before an incomplete copy pulls from it.
+// inherit adopts the Damaged and Untrusted flags of a member's copy, before an incomplete copy pulls
+// from it.
 func (t *trustTracker) inherit(response *reconcile.Message) {
 	if response.Has(reconcile.Damaged) && !t.store.hadFile {
 		t.store.isDamaged.Store(true)

@@ -28,7 +28,7 @@ const (
 	aloneWarnInterval = time.Minute
 )
 
-// joinAttempts is safe for concurrent use.
+// joinAttempts has the outcome of the attempts to join so far. It is safe for concurrent use.
 type joinAttempts struct {
 	lastErr     atomic.Pointer[error]
 	silentErr   atomic.Pointer[error] // while Joiner.AwaitSilent waits

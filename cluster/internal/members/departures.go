@@ -16,7 +16,7 @@ import (
 // maxAbsentProbes bounds the probes of absent members per tick.
 const maxAbsentProbes = 16
 
-// departures has the members that gossip dropped without evidence of their exit. They get no more
+// departures tracks the members that gossip dropped without evidence of their exit. They get no more
 // requests, so only probes can show that they have exited since.
 type departures struct {
 	probes *probes
@@ -33,10 +33,10 @@ type departure struct {
 	hasExited        bool // not reported yet
 }
 
-// reviewDepartures probes the members that the core misses, and reports their exits.
+// reviewDepartures probes the absent members (see Core.Absent), and reports their exits.
 //
-// They may have handed off behind a network partition that has just healed. Their exits would then make
-// this node a quorum next to their successors, so it first looks for those.
+// They may have handed off behind a network partition that has just healed. Removing their votes
+// would then give this node a second quorum beside their successors, so it first looks for those.
 func (d *Detector) reviewDepartures(ctx context.Context) {
 	absent := d.absent()
 	for _, m := range d.departed.takeDue(absent, time.Now()) {
@@ -53,7 +53,8 @@ func (d *Detector) reviewDepartures(ctx context.Context) {
 	}
 }
 
-// track records the change from the current members to next. Links last until that change is made.
+// track records the change from the current members to next. Call it before probes.members changes,
+// while the links to departing members are still known.
 func (d *departures) track(next []gossip.Member, now time.Time) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -85,8 +86,8 @@ func (d *departures) relayOf(m *gossip.Member) protocol.Endpoint {
 	return d.links.relayOf(m)
 }
 
-// takeDue returns the absent members to probe, holders first and then in turn. It drops those that the
-// core does not miss.
+// takeDue returns the absent members to probe: holders first, and the least recently probed first.
+// It drops old entries that are not absent.
 func (d *departures) takeDue(absent Incarnations, now time.Time) (members []gossip.Member) {
 	d.mu.Lock()
 	defer d.mu.Unlock()

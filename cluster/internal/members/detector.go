@@ -9,8 +9,8 @@
 //	silences.go  gossip lists it, but heartbeats and probes fail      it leaves the view
 //	links.go     it is alive, but the direct link is broken           relay requests, and report the link
 //
-// The first two also apply to members that gossip has dropped, for as long as the core misses them.
-// Package core decides what these mean for the quorum.
+// The first two also apply to members that gossip has dropped, for as long as they are absent:
+// missing, but still counted by the core. Package core decides what the signals mean for the quorum.
 package members
 
 import (
@@ -186,7 +186,7 @@ func (d *Detector) OnConnect(m *gossip.Member) {
 
 // An Assessment is the basis of a view.
 type Assessment struct {
-	Members  []gossip.Member // those of gossip, and those that are still heard; sorted by ID
+	Members  []gossip.Member // those that gossip lists, and those in a grace period; sorted by ID
 	Excluded Incarnations    // to leave out of the view: Exited, and silent or stepped-down members that no route reaches
 	Exited   Incarnations    // to pass to core.Core.MarkExited; one that is not among Members is returned only once
 }
@@ -219,11 +219,11 @@ func (d *Detector) Unreachable() []ring.Member { return d.links.unreachable() }
 // IsIsolated reports whether the member id is alive, but left out of the view because no route reaches it.
 func (d *Detector) IsIsolated(id ring.Member) bool { return d.links.isExcluded(id) }
 
-// Incarnations is a set of member incarnations. One's exit says nothing about others, because a node may
-// briefly use a live member's name.
+// Incarnations is a set of member incarnations (process lifetimes). The exit of one says nothing
+// about others with its ID, because a node may briefly use a live member's name.
 type Incarnations map[core.Incarnation]struct{}
 
-// Has reports whether r has this run of m.
+// Has reports whether r has this incarnation of m.
 func (r Incarnations) Has(m *gossip.Member) bool {
 	_, ok := r[runOf(m)]
 	return ok

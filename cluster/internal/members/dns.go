@@ -96,7 +96,7 @@ func (l *listings) track(members []gossip.Member, now time.Time) {
 	}
 }
 
-// prune drops the runs (member incarnations) that are neither members nor absent.
+// prune drops the incarnations that are neither members nor absent (see Core.Absent).
 func (l *listings) prune(absent Incarnations, now time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -135,7 +135,7 @@ func (l *listings) isEvidence(isListed map[string]bool) bool {
 	return (listed != cloudMapRecords || l.isUncapped.Load()) && 2*reached > listed
 }
 
-// record adds a DNS result. One that has an error or is no evidence voids the evidence so far.
+// record adds a DNS result. An error, or a result that fails isEvidence, resets the evidence so far.
 func (l *listings) record(addrs []string, err error, now time.Time) {
 	isListed := make(map[string]bool, len(addrs))
 	for _, addr := range addrs {
@@ -171,7 +171,7 @@ func (l *listings) needsResult(absent Incarnations, now time.Time) bool {
 	return false
 }
 
-// isMissed reports whether DNS can still give evidence on e.
+// isMissed reports whether e is an absent member whose exit DNS can still show.
 func (e *listing) isMissed(absent Incarnations) bool {
 	return e.wasListed && !e.isReported && !e.left.IsZero() && absent.Has(&e.member)
 }

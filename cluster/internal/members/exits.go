@@ -42,7 +42,8 @@ type exits struct {
 	dropped  map[core.Incarnation]time.Time // exited, and since when gossip has not listed them; guarded by mu
 }
 
-// suspect examines m, which has closed its connection or refuses connections.
+// suspect probes m, which has closed its connection or refuses connections, and records it if it has
+// exited.
 func (e *exits) suspect(m *gossip.Member) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -117,8 +118,8 @@ func (e *exits) withdraw(m *gossip.Member) {
 	}
 }
 
-// collect returns all verdicts, and then sets aside those on runs (member incarnations) whose end gossip
-// has noticed. A process's last message can arrive after that, and makes gossip list it again.
+// collect returns the exited incarnations, and moves those that gossip has dropped to e.dropped. A
+// process's last message can arrive after that, and makes gossip list it again.
 func (e *exits) collect(now time.Time) Incarnations {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -141,9 +142,9 @@ func (e *exits) collect(now time.Time) Incarnations {
 	return all
 }
 
-// hasExited reports whether m's peer port is closed and no probe reaches it. It blocks for as long
-// as only the former is true. If the direct link is known to be broken, only the relay can find the
-// port closed.
+// hasExited reports whether m's peer port is closed and no probe reaches it. It blocks while the
+// port is closed but m responds to probes. If the direct link is known to be broken, the port is
+// tested only through the relay.
 func (e *exits) hasExited(ctx context.Context, m *gossip.Member) bool {
 	for left := 1; left > 0 && ctx.Err() == nil; {
 		switch responds, isClosed := e.probes.handshake(ctx, m, e.relayOf(m)); {

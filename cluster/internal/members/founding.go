@@ -23,7 +23,7 @@ import (
 
 const (
 	// maxSilentWait bounds the wait for silent addresses, which may belong to another program.
-	// JoinerConfig.Alone asks for availability, and so shortens it to maxSilentWaitAlone.
+	// JoinerConfig.Alone prefers availability, and so shortens it to maxSilentWaitAlone.
 	maxSilentWait      = time.Minute
 	maxSilentWaitAlone = 10 * time.Second
 
@@ -31,7 +31,8 @@ const (
 	// hardly delays a first start. Unlike a timeout, polls slow down with an overloaded process.
 	connectPolls = 20
 
-	// maxMeetings bounds the concurrent joins. After the first ones, most addresses are members.
+	// maxMeetings bounds the concurrent joins (Gossip.Meet). After the first ones, most addresses
+	// are members.
 	maxMeetings = 4
 
 	maxSilentListed = 8 // in an error
@@ -54,7 +55,8 @@ func (j *Joiner) AwaitSilent(ctx context.Context, g Gossip) {
 	j.awaitSurvey(ctx, s)
 }
 
-// possibleMembers returns the addresses where a cluster may be running, and which nodes count at each.
+// possibleMembers returns the addresses where a cluster may be running, each with a filter for the
+// node IDs to join there.
 func (j *Joiner) possibleMembers(ctx context.Context, g Gossip) map[string]func(ring.Member) bool {
 	byAddr := map[string]func(ring.Member) bool{}
 	for _, m := range j.known.all() { // another cluster may have reused the address
@@ -107,7 +109,7 @@ func hasRunningCluster(members []gossip.Member) bool {
 	return slices.ContainsFunc(members, func(m gossip.Member) bool { return m.AllHeld && !m.Gateway })
 }
 
-// A survey joins the nodes at some addresses, however long they are silent.
+// A survey probes addresses concurrently and joins the nodes there, retrying the silent ones.
 type survey struct {
 	gossip   Gossip
 	tasks    sync.WaitGroup

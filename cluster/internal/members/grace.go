@@ -17,7 +17,8 @@ import (
 
 const graceCheckInterval = 100 * time.Millisecond
 
-// gracePeriods tracks such members. Only Detector.Assess uses it.
+// gracePeriods tracks the members that gossip has dropped, but that stay in the view. Only
+// Detector.Assess uses it.
 type gracePeriods struct {
 	core    Core
 	changed chan<- struct{}
@@ -25,8 +26,9 @@ type gracePeriods struct {
 	timer   *time.Timer                    // triggers the next check; may be nil
 }
 
-// extend adds those members to gossiped. All lists are sorted by ID. Leaving gateways get no grace
-// period, because gossip reports their exit like a death. A holder announces its exit to the core.
+// extend returns gossiped plus the members that are in a grace period. All lists are sorted by ID.
+// Leaving gateways get none, because gossip reports their exit like a death. A holder announces its
+// exit to the core.
 func (r *gracePeriods) extend(gossiped, inView []gossip.Member, now time.Time) []gossip.Member {
 	if r.timer != nil {
 		r.timer.Stop()

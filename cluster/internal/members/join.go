@@ -89,10 +89,11 @@ const (
 	// maxFound bounds the discovered addresses per attempt.
 	maxFound = 16
 
-	// firstTick is how often a node checks whether it has been found, during timing.BootstrapWait.
+	// firstTick is how often a node checks whether a cluster has contacted it, during
+	// timing.BootstrapWait.
 	firstTick = 10 * time.Millisecond
 
-	// settleWait is how long a node that a member has found waits for the other members.
+	// settleWait is how long a node waits for the full member list after it has reached one member.
 	settleWait = 5 * time.Second
 )
 

@@ -23,7 +23,7 @@ type knownMembers struct {
 	changed chan struct{} // signaled when there is something to save
 }
 
-// A Known is another node as this one saw it last.
+// A Known is the last known state of another node.
 type Known struct {
 	known.Member
 	Boot       uint64 // 0 if loaded from the file
@@ -32,7 +32,7 @@ type Known struct {
 	IsGone     bool
 	Since      time.Time // when the member joined, began to leave, or disappeared
 
-	isAssigned bool // this node is one of its probers
+	isAssigned bool // this node is one of those that probe it: see isProberOf
 	isProbing  bool
 	nextProbe  time.Time
 }

@@ -19,8 +19,8 @@ import (
 )
 
 const (
-	// A direct probe starts directLead before the others, and ends directGrace after them. It is
-	// cheaper, so if it still loses, the cause is not a stall or overload.
+	// A direct probe starts directLead before the indirect ones, and ends directGrace after them. It
+	// is cheaper, so if only an indirect probe succeeds, the cause is not a stall or overload.
 	directLead  = 300 * time.Millisecond
 	directGrace = 100 * time.Millisecond
 
@@ -29,8 +29,8 @@ const (
 	brokenInterval  = time.Second
 	silentInterval  = 2 * time.Second
 
-	// A link is broken once all rounds have found it so for brokenAfter. No state follows from
-	// fewer than minRounds rounds.
+	// A link is broken once all probe rounds for brokenAfter have reached the member only
+	// indirectly. No state follows from fewer than minRounds rounds.
 	brokenAfter = 3 * time.Second
 	minRounds   = 2
 
@@ -134,7 +134,7 @@ func (l *links) update(inc core.Incarnation, change func(*link)) (was, is link) 
 	return was, is
 }
 
-// state returns the link to run. It is zero if that is not monitored.
+// state returns the link to inc. It is zero if inc is not monitored.
 func (l *links) state(inc core.Incarnation) link {
 	k, _ := l.update(inc, func(*link) {})
 	return k
@@ -144,8 +144,7 @@ func (l *links) relayOf(m *gossip.Member) protocol.Endpoint { return l.state(run
 
 func (l *links) isFailing(m *gossip.Member) bool { return l.state(runOf(m)).last != foundDirect }
 
-// monitor probes inc, one incarnation of a member, until the direct link works, or inc is not a
-// member any more.
+// monitor probes inc until the direct link works, or inc stops being a member.
 func (l *links) monitor(ctx context.Context, inc core.Incarnation) {
 	defer l.remove(inc)
 	k, needsProbe := l.awaitSilence(ctx, inc)

@@ -102,7 +102,8 @@ func (p *probes) keepsConnection(ctx context.Context, m *gossip.Member, onAccept
 	return errors.Is(err, gossip.ErrSilent) || err == nil && id == m.ID && boot == m.Boot
 }
 
-// showsLife tries all probes. Only an accepted connection makes it take longer than respondsDirectly.
+// showsLife reports whether any kind of probe reaches m. It takes longer than respondsDirectly only
+// if m's gossip port accepts a connection.
 func (p *probes) showsLife(ctx context.Context, m *gossip.Member) bool {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()

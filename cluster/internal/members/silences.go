@@ -66,7 +66,8 @@ func (s *silences) onResponse(m *gossip.Member) {
 	}
 }
 
-// watch probes run whenever nothing else shows that it is running, until its requests have stopped failing.
+// watch probes inc whenever nothing else shows that it is running, until its requests have stopped
+// failing.
 //
 // A frozen process and an overloaded one both accept connections without responding. Only a holder
 // that responded promptly until it fell silent counts as frozen. The others are left to gossip.
@@ -88,7 +89,7 @@ func (s *silences) watch(ctx context.Context, inc core.Incarnation) {
 	}
 }
 
-// review returns the state of run, and removes it once no request has failed for timing.MaxSilence.
+// review returns the state of inc, and removes it once no request has failed for timing.MaxSilence.
 func (s *silences) review(inc core.Incarnation) (e silence, isOver bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -112,7 +113,7 @@ func (s *silences) hasRelay() bool {
 	})
 }
 
-// probe excludes m unless it shows life in what remains of timing.MaxSilence.
+// probe excludes m from the view unless it responds in what remains of timing.MaxSilence.
 func (s *silences) probe(ctx context.Context, m *gossip.Member, mayBeBusy bool) {
 	heartbeat := timing.GatewayHeartbeat
 	if s.probes.isHolder() {

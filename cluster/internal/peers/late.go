@@ -7,8 +7,8 @@ import (
 	"github.com/noriahq/noria/cluster/protocol"
 )
 
-// A peer request is late when its first timeouts have expired, but the transport still waits
-// for the response.
+// A peer request is late (protocol.Request.Overdue) when its first timeouts have expired, but the
+// transport still waits for the response.
 
 // IsSlow reports whether a late request used up slowWait (Request.MaxWait), which means that its peer
 // showed signs of life. The margin allows for coarse clocks.

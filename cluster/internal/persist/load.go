@@ -64,8 +64,9 @@ func (s *Saver) Load(ctx context.Context) {
 	}
 }
 
-// BeginJournal begins this run's journal, which makes a new directory this node's. The node calls it once
-// its ports are open, so that a start on another port can still choose another name.
+// BeginJournal begins this process's journal, which binds a new directory to the node's name. The
+// node calls it once its ports are open, so that a start on another port can still choose another
+// name.
 func (s *Saver) BeginJournal() {
 	if s.config.Dir == nil {
 		return

@@ -90,7 +90,8 @@ const (
 
 	failureLogEvery = 10 * time.Second
 
-	// freshFiles snapshots follow the last change, so that one can replace a corrupt other.
+	// A node writes freshFiles snapshots after the last change, so that one can replace a corrupt
+	// other.
 	freshFiles = 2
 
 	// A snapshot is deferred while the last exceeds the journal by over smallSnapshot, so writes
@@ -99,7 +100,7 @@ const (
 	smallSnapshot = 2 << 20
 	maxDeferred   = 29
 
-	// savePauses pauses per save leave CPU for checks.
+	// A save pauses savePauses times, to leave CPU for checks.
 	savePauses = 256
 )
 

@@ -24,7 +24,7 @@ import (
 // MinHolders is the minimum holder count. In smaller clusters all nodes hold.
 const MinHolders = 7
 
-// Wanted returns the desired holder count, which is fixed if that is positive.
+// Wanted returns the desired holder count. A positive fixed overrides the automatic count.
 func Wanted(members []gossip.Member, fixed int) int {
 	if fixed > 0 {
 		return fixed
@@ -43,8 +43,8 @@ func Wanted(members []gossip.Member, fixed int) int {
 // maxNeeds keeps a flood of invented keys from promoting every node.
 const maxNeeds = 32
 
-// Needs extrapolates from one holder's share of the partitions how many holders keep each at most
-// 70% full. It returns 0 if MinHolders suffice.
+// Needs estimates how many holders the cluster needs so that each is at most 70% full, from one
+// holder's key count and share of the partitions. It returns 0 if MinHolders suffice.
 func Needs(keys, maxKeys int, share float64) uint16 {
 	needs := math.Ceil(float64(keys) / share / (0.7 * float64(maxKeys)))
 	if needs <= MinHolders {

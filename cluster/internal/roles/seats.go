@@ -9,8 +9,8 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// Seats returns the seat (ring position) of each holder that is neither leaving nor succeeded. If
-// all leave, it includes all.
+// Seats returns the seat (ring position) of each holder that is neither leaving nor replaced by a
+// successor. If all leave, it includes all.
 func Seats(members []gossip.Member) map[ring.Member]ring.Member {
 	var holders, targets []gossip.Member
 	for _, m := range members {

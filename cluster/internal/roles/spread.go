@@ -8,7 +8,8 @@ import (
 	"github.com/noriahq/noria/cluster/gossip"
 )
 
-// A holderSpread counts holders by zone and by failure domain. A holder without either fails alone.
+// A holderSpread counts holders by zone and by failure domain. A holder with neither is assumed to
+// fail independently.
 type holderSpread struct {
 	useZones       bool
 	zones, domains map[string]int // unknown zones count as one, so that pick does not favor them

@@ -25,7 +25,7 @@ type share struct {
 
 	coldStart bucket.ColdStart // of the last admitted request; the charge may create the holder's bucket
 
-	saving      time.Duration // refill time of the largest denied request
+	saving      time.Duration // refill time of the largest denied request, for which the share saves up
 	savingUntil bucket.Instant
 
 	window *window // nil for a rate

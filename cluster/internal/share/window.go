@@ -21,7 +21,7 @@ type window struct {
 	bucket.Bucket
 	plan   *bucket.Plan
 	tokens int64 // per window
-	known  bool  // it has admitted something, or knows the remainder
+	known  bool  // it has admitted a request, or was initialized from the remainder
 
 	before, after bucket.Bucket // around the last take, for Refund
 }

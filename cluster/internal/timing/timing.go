@@ -11,7 +11,7 @@ import (
 // Defaults, documented in the Config of the named packages.
 const (
 	Heartbeat        = 100 * time.Millisecond  // core: Heartbeat; the interval while membership changes
-	GatewayHeartbeat = time.Second             // core: Call
+	GatewayHeartbeat = time.Second             // core: GatewayHeartbeat
 	Fence            = 1250 * time.Millisecond // core and cluster; how long a node decides without hearing a quorum
 	PeerWait         = 50 * time.Millisecond   // cluster; how long a check waits for a silent holder
 	HolderWait       = 5 * time.Second         // cluster; a check's timeout without a holder
@@ -87,9 +87,8 @@ const (
 	// then responds to those that it can, and serves the next batch.
 	DeferAfter = 15 * time.Millisecond
 
-	// ChargeTick is how often nodes report what bucket.Share admitted. After a stall, a holder
-	// expects such charges for UnreconciledFor.
-	// A share is the fraction of a limit that a node may admit without the holder.
+	// ChargeTick is how often nodes report what they admitted without the holder, under
+	// bucket.Share. After a stall, a holder expects such charges for UnreconciledFor.
 	ChargeTick      = 50 * time.Millisecond
 	UnreconciledFor = 400 * time.Millisecond
 
@@ -97,7 +96,8 @@ const (
 	// outage. The maximum is share.MaxRetry.
 	MinLostRetry = time.Second
 
-	// RepairEvery is how often a node tries to save while its journal has a gap.
+	// RepairEvery is how often a node retries a snapshot while its journal has a gap from a failed
+	// write.
 	RepairEvery = time.Second
 )
 
@@ -120,7 +120,8 @@ const (
 	// RefundFor is how long a refund may take while there is a quorum. Stores ignore later ones.
 	RefundFor = store.HoldFor
 
-	// MaxHoldPause bounds the time without a quorum that counts against neither a hold nor its refund.
+	// MaxHoldPause is the longest that the expiry of holds and refunds pauses without a quorum: see
+	// holds.Clock.
 	MaxHoldPause = 5 * time.Minute
 
 	// RetakeFor is how long a take with an unknown outcome may be retried. Its refund needs the
