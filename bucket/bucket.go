@@ -154,7 +154,7 @@ func (b *Bucket) Owed(now Instant, p *Plan) int64 {
 // Full reports whether b has all its tokens at now. A full bucket is equivalent to a zero Bucket.
 func (b *Bucket) Full(now Instant, p *Plan) bool { return b.Owed(now, p) == 0 }
 
-// Give refunds up to units, and returns how many it refunded.
+// Give refunds the given units, at most b's debt, and returns how many it refunded.
 func (b *Bucket) Give(now Instant, p *Plan, units int64) (given int64) {
 	debt, at := p.kind.read(now, p, *b)
 	if units = min(units, debt); units > 0 {
@@ -180,8 +180,8 @@ func (b *Bucket) OweAtLeast(now Instant, p *Plan, tokens int64) {
 // merge keeps the larger debt. It is commutative, associative and idempotent.
 func (b *Bucket) merge(p *Plan, o Bucket) { *b = p.kind.merge(p, *b, o) }
 
-// MergeArrived merges a result of Arrive. A copy in transit for over half a window counts in the
-// next one, but never lowers the current debt.
+// MergeArrived merges a bucket from another node, a result of Plan.Arrive. A copy in transit for
+// over half a window counts in the next one, but never lowers the current debt.
 func (b *Bucket) MergeArrived(now Instant, p *Plan, incoming Bucket) {
 	if !p.HasWindows() {
 		b.merge(p, incoming)

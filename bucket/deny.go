@@ -1,6 +1,6 @@
 package bucket
 
-// deny implements DenyAll. It needs no buckets: Store decides before the lookup.
+// deny implements DenyAll. It needs no buckets: store.Store decides before the lookup.
 type deny struct{ quota }
 
 func (deny) parse(p *parser) Limit {

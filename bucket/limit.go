@@ -46,8 +46,8 @@ type Limit struct {
 	// have none.
 	Zone string
 
-	// Ban is the rule for banning keys, or zero. Concurrency limits and queues have none. A Store
-	// applies it, and a Bucket does not.
+	// Ban is the rule for banning keys, or zero. Concurrency limits and queues have none. The key's
+	// holder applies it, and a Bucket does not.
 	Ban Ban `json:",omitzero"`
 }
 

@@ -93,7 +93,7 @@ package bucket
 //
 // A period is a quota or a window without its amount: a month in Tokyo, a minute, or forever. A
 // change of the amount alone leaves the debt as it is. Under any other limit, refill or the end of
-// a shorter window could pay the debt before its period has ended. So package bucket parks a copy
+// a shorter window could pay the debt before its period has ended. So package store parks a copy
 // of the debt when a key leaves a period, and keeps it until the period ends. When the key returns,
 // it owes the larger of two debts: the parked one, and the one that is converted from its last
 // limit. Their sum could count tokens twice, because the converted debt may include the parked one.

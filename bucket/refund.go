@@ -2,7 +2,7 @@ package bucket
 
 import "math/bits"
 
-// A refund must not return tokens that refill has already replaced: see "refund" in proofs.go.
+// A refund must not return tokens that refill has already replaced: see "Refund" in proofs.go.
 
 // A Receipt has the data about a Take that Bucket.refund needs.
 type Receipt struct {
@@ -28,9 +28,9 @@ func (b *Bucket) Receipt(p *Plan, cost int64) Receipt {
 // refund returns r's tokens, except those already refilled, so it never creates tokens. It reports
 // the units refunded. Use a receipt only once.
 //
-// since is the units by which anything but refill lowered the debt after r. Other Refunds count
-// only if the limit refills. An overestimate is safe. Receipts survive merge, but if now predates
-// the last time seen before it, refund may return one tick's refill too much.
+// since is the units by which anything but refill lowered the debt after r. Other refunds count only
+// if the limit refills. An overestimate is safe. Receipts survive merge, but if now predates the
+// last time seen before it, refund may return one tick's refill too much.
 func (b *Bucket) refund(now Instant, p *Plan, r Receipt, since int64) (units int64) {
 	return b.Give(now, p, min(r.units, b.Slack(now, p, r, since)))
 }

@@ -202,8 +202,9 @@ func CheckID(id string) error {
 	return nil
 }
 
-// CheckGive is Check for a request of Give, Drain or Overdraw. Its Cost may be more than Burst, and it must not
-// reserve tokens. A Served request that reserves is for Store.Charge, and follows the rules of Check.
+// CheckGive is Check for a request to Store.Credit, Drain or Overdraw. Its Cost may be more than
+// Burst, and it must not reserve tokens. A Served request that reserves is for Store.Charge, and
+// follows the rules of Check.
 func (r *Request) CheckGive() error {
 	if err := r.Limit.Validate(); err != nil {
 		return err

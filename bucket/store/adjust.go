@@ -54,7 +54,7 @@ func (s *Store) tryGive(now bucket.Instant, part int, number planNumber, r *buck
 		return 0, true, nil
 	}
 	tag, i, plan := s.table.tagFor(part, r.Key), s.table.shardIndex(part), s.plans.at(number)
-	// the bucket is full, or the key would begin empty
+	// The bucket is full, or the key would start empty.
 	if sh.find(tag, r.Key) == nil && s.findParked(now, part, tag, r.Key, number) == nil {
 		first := s.newBucket(now, part, plan, r.ColdStart)
 		if first == (bucket.Bucket{}) && r.ID == "" {

@@ -10,8 +10,9 @@ import (
 // After a cold start, keys with ColdStart Empty are assumed to have spent everything. This file
 // reverses that assumption.
 
-// An assumedTable tracks how much of each debt a cold start merely assumed, so it can be dropped
-// when the lost buckets return. Each amount is a bucket that refills and expires with its record.
+// An assumedTable tracks how much of each debt a cold start (see SetCold) merely assumed, so it can
+// be dropped when the lost buckets return. Each amount is a bucket that refills and expires with its
+// record.
 type assumedTable struct {
 	table   *table
 	plans   *plans
@@ -100,7 +101,7 @@ func (t *assumedTable) merge(now bucket.Instant, i int, r *record, st *State, ow
 	plan := t.plans.at(r.plan())
 	merged := r.bucket.Owed(now, plan)
 	units := merged - max(owed-assumed, st.Debt-max(st.Assumed, 0))
-	if plan.Slides() { // steps merge as a union, which may already know that the assumed one was returned
+	if plan.Slides() { // logs merge as a union, in which the assumed step may already be refunded
 		units = min(assumed+merged-owed, max(assumed, st.Assumed))
 	}
 	if units != assumed || !plan.Slides() {

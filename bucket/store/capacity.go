@@ -27,7 +27,8 @@ type capacity struct {
 }
 
 // makeRoom counts n more keys if all fit. Internal records get room on top of MaxKeys: they are
-// never evicted, and could otherwise crowd out all rate buckets. So do kept quotas beyond their share.
+// never evicted, and could otherwise crowd out all rate buckets. With KeepQuotas, so do the quotas
+// beyond maxQuotas.
 func (cp *capacity) makeRoom(n int64) bool {
 	extra := cp.internal.Load()
 	switch {
@@ -156,7 +157,7 @@ const gubernatorNames = 256
 // hashName hashes the limit name, the first part of keys from transport/middleware.Key and
 // internal/policy. It returns 0 for other keys.
 func (cp *capacity) hashName(key string) uint64 {
-	if rule := kindOf(key).rules().count; rule != countPerLimit { // apart from the unnamed keys of its limit
+	if rule := kindOf(key).rules().count; rule != countPerLimit { // counted apart from the unnamed keys of its limit
 		return maphash.Comparable(cp.seed, rule)
 	}
 	key = ownerOf(key)

@@ -6,10 +6,10 @@ import (
 	"github.com/noriahq/noria/bucket"
 )
 
-// A Captured is a snapshot of a reservation or a hold. Its methods are lock-free and safe for
-// concurrent use, even while the Store changes. The zero value is invalid.
+// A Captured is a snapshot of a reservation or a hold (a refundable charge). Its methods are
+// lock-free and safe for concurrent use, even while the Store changes. The zero value is invalid.
 type Captured struct {
-	ended *reservation // what it exports never changes again; nil if open is set
+	ended *reservation // immutable in all that it exports; nil if open is set
 	open  *Reserved
 	now   bucket.Instant
 	bytes int

@@ -54,8 +54,8 @@ func (t *changeCursor) cloneKey(key string) string {
 	return t.keys.String()[t.keys.Len()-len(key):]
 }
 
-// Track enables change tracking, which is off by default. Changes omits earlier changes unless
-// touchAll marks them.
+// Track enables change tracking, which is off by default. Changes omits what changed while it was
+// off.
 func (s *Store) Track(on bool) {
 	s.changeCursor.mu.Lock()
 	defer s.changeCursor.mu.Unlock()
@@ -75,9 +75,9 @@ func (s *Store) Track(on bool) {
 // Changes. Call it before the store is in use. wake must neither block nor call the store.
 func (s *Store) OnChange(wake func()) { s.tracker.wake = wake }
 
-// Changes appends the current state of up to most changed buckets, once each, and clears their
-// marks. It resumes where the last call stopped, oldest first, so no bucket starves. If it appends
-// fewer, it has covered all earlier changes.
+// Changes appends the current state of changed buckets, once each and up to the count most, and
+// clears their marks. It resumes where the last call stopped, oldest first, so no bucket starves. If
+// it appends fewer, it has covered all earlier changes.
 //
 // It reports every change in held partitions except Ephemeral requests, refill and evictions; a
 // leftover replica is harmless.
@@ -120,7 +120,7 @@ func (s *Store) shardChanges(now bucket.Instant, i, most int, to []Change) []Cha
 	return s.reservations.completeChanges(now, i, most, to, first)
 }
 
-// appendChange also clears r's marks. It requires the shard lock.
+// appendChange appends r's Change, and clears r's marks. It requires the shard lock.
 func (s *Store) appendChange(now bucket.Instant, i int, r *record, to []Change) []Change {
 	replaces := r.bits&lowered != 0
 	r.clearMarks()

@@ -1,6 +1,7 @@
 package store
 
-// A chargeIndex finds the keyCharges of a shard's keys. The zero value is empty.
+// A chargeIndex finds the keyCharges (refundable charges) of a shard's keys. The zero value is
+// empty.
 //
 // It is a chained hash table, and not a map, because each take looks up its key in one of a thousand
 // small indexes, which do not stay in the CPU cache. A map lookup then has twice as many cache misses.

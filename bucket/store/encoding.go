@@ -14,8 +14,9 @@ import (
 	"github.com/noriahq/noria/bucket/keyparts"
 )
 
-// This file has the encoding of every recordKind. Peers and state files contain these bytes, so
-// they must never change. Integers are big-endian, and sizes in bytes are in parentheses.
+// This file has the encoding of every kind of record, which recordkind.go defines. Peers and state
+// files contain these bytes, so they must never change. Integers are big-endian, and sizes in bytes
+// are in parentheses.
 //
 //	kind      key                                    State.Debt
 //	bucket    any UTF-8                              the debt
@@ -27,9 +28,9 @@ import (
 //	ancestor  fd "ancestor" term(8)                  the round plus 1
 //	loss      fd "term", and fd "round"              that field of the Loss
 //
-// The period is a hash of the limit's window, and the end is in Unix seconds. The stem is the
-// owner's key or, if that is too long, fe and its SHA-256. Only its length identifies a share, so
-// new metadata must have another length.
+// The period is a hash of the limit's window, and the end is in Unix seconds. The stem is the key of
+// the owner (the request key that the record belongs to) or, if that is too long, fe and its
+// SHA-256. Only its length identifies a share, so new metadata must have another length.
 
 // No marker occurs in UTF-8, so no valid request can name a record that has one.
 const (
@@ -122,9 +123,9 @@ func ownerOf(key string) string {
 	return key[parkedPrefixLen:]
 }
 
-// withoutPeriod returns what records that differ only in their period have in common. For a parked
-// record, that is the stem. For a closing record, it is no key at all, which keeps last period's
-// debt apart from the owner's. Other keys are returned unchanged.
+// withoutPeriod strips the period from the key of a parked or closing record, and returns other keys
+// unchanged. For a parked record, the result is the stem. For a closing record, it is not a valid
+// key, which keeps last period's debt apart from the owner's.
 func withoutPeriod(key string) string {
 	if hasOwner(key) {
 		return key[parkedPrefixLen:]
@@ -171,8 +172,9 @@ func accountOf(st *State) accountID {
 	return accountID(sum[:len(accountID{})])
 }
 
-// A shareID identifies a share record within its account. A debt cannot be negative, so a branch
-// has up to two records, and its share is their difference.
+// A shareID identifies a share record within its account. A share is the part of the debt that one
+// diverged copy admitted: see branch.go. A debt cannot be negative, so a branch has up to two
+// records, and its share is their difference.
 type shareID struct {
 	branch     uint64
 	isNegative bool

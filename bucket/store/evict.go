@@ -133,7 +133,7 @@ type candidate struct {
 	shard   int
 	tag     uint32
 	key     string
-	keys    int64   // number of keys of its limit, or 0 if it is the last choice
+	keys    int64   // number of keys of its limit, or 0 to evict it last
 	missing float64 // consumed fraction of the burst
 }
 

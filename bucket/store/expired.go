@@ -9,9 +9,9 @@ import (
 )
 
 // An expired reservation's tokens count as spent, and it stops counting against MaxReservations. It
-// stays in its key's returnList, so a late settlement follows the usual rule: no refund of tokens
-// that refill, a reset or a new period has replaced. Each store expires its own copy, without a
-// message.
+// stays refundable, in its key's returnList, so a late settlement follows the usual rule: no refund
+// of tokens that refill, a reset or a new period has replaced. Each store expires its own copy,
+// without a message.
 
 // SettleGrace is how long an expired reservation, other than a concurrency slot, can still be
 // settled. A Store keeps about MaxReservations of them, 8,192 per key, and drops the oldest beyond
@@ -21,7 +21,7 @@ const SettleGrace = 10 * time.Minute
 // maxExpiredPerKey keeps one key from displacing the others' expired reservations.
 const maxExpiredPerKey = 1 << 13
 
-// hasEnded reports whether res is settled or undone.
+// hasEnded reports whether res is settled or canceled.
 func (res *reservation) hasEnded() bool { return res.state == settled || res.state == undone }
 
 // expiry returns when res expires or has expired. If res has ended, it returns when res is forgotten.

@@ -12,13 +12,14 @@ import (
 // extras is the side data that few records need.
 type extras struct {
 	leases     leases
-	returnable *returnList // refundable reservations, or nil
-	waived     bucket.Waiver
+	returnable *returnList   // refundable reservations, or nil
+	waived     bucket.Waiver // debt that a smaller burst set aside: see waiver.go
 	penalty    *penalty
 }
 
-// debtExcludingLeases includes waived units and debt that awaits closing.go. It errs low by up to
-// one tick's refill, to offset Plan.Lag.
+// debtExcludingLeases returns r's debt without leased tokens. It includes waived units, and the debt
+// of an ended period that closing.go has yet to record. It errs low by up to one tick's refill, to
+// offset Plan.Lag.
 func (x *extras) debtExcludingLeases(now bucket.Instant, p *bucket.Plan, r *record) int64 {
 	if needsClosing(p, r.key()) {
 		return r.bucket.Debt()

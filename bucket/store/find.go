@@ -71,8 +71,9 @@ func (m *Matches) Keep(most int) {
 	m.Keys = m.Keys[:min(len(m.Keys), most)]
 }
 
-// Find returns up to most keys per pattern. It searches locally held partitions until ctx ends, and
-// sets their bits in searched, where the lowest bit of the first byte is partition 0.
+// Find returns the matches of each pattern, with Keys limited to the count most. It searches locally
+// held partitions until ctx ends, and sets their bits in searched, where the lowest bit of the first
+// byte is partition 0.
 //
 // Find reads all keys, locking one shard at a time, and changes nothing.
 func (s *Store) Find(ctx context.Context, now bucket.Instant, patterns []Pattern, most int) (_ []Matches, searched []byte) {

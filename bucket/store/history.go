@@ -8,7 +8,8 @@ import (
 	"github.com/noriahq/noria/bucket/internal/steps"
 )
 
-// A key's history is its state besides the debt: sliding window steps, bans and strikes.
+// A key's history is its state besides the debt: the steps (timestamped takes) of a sliding window,
+// and its Penalty.
 
 // HasHistory reports whether st has steps or a penalty. Such a State matters even without a debt.
 func (st *State) HasHistory() bool { return st.Steps != "" || st.Penalty != Penalty{} }

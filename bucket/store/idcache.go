@@ -9,8 +9,8 @@ import (
 )
 
 // An idCache deduplicates requests by ID. It caches only charged requests, so denied ones can be
-// retried. It is bounded by size and age, and drops the oldest first. Cost IDs have their own
-// bound, so they cannot displace others.
+// retried. It is bounded by size and age, and drops the oldest first. The IDs of NewCostID have
+// their own bound, so they cannot displace others.
 type idCache struct {
 	mu      sync.Mutex
 	age     time.Duration

@@ -11,7 +11,7 @@ import (
 	"github.com/noriahq/noria/bucket"
 )
 
-// ChargedID is a charged request ID, as stores exchange it for deduplication.
+// A ChargedID is the ID of a charged request, as stores exchange it for deduplication.
 type ChargedID struct {
 	Key, ID  string
 	Decision bucket.Decision // always allowed
@@ -21,7 +21,7 @@ type ChargedID struct {
 	Refunded bool
 }
 
-// costIDShare is the number of other IDs for which a Store remembers one ID of NewCostID.
+// A Store remembers one ID of NewCostID for every costIDShare other IDs.
 const costIDShare = 4
 
 // ExportIDs returns a partition's cached request IDs, oldest first, with cost IDs before the
@@ -50,7 +50,8 @@ func needsConfirmation(r *bucket.Request) bool {
 	return r.Durability == bucket.Sync && r.OnLost != bucket.Allow
 }
 
-// findSyncKeys returns the sync keys of a frozen partition: see FreezeChanged.
+// findSyncKeys returns the keys of a frozen partition that have a request ID or reservation with
+// needsConfirmation. These are its sync keys: see FreezeChanged.
 func (s *Store) findSyncKeys(part int) map[string]bool {
 	keys, sh := map[string]bool{}, s.table.shardOf(part)
 	sh.mu.Lock()
@@ -74,8 +75,8 @@ func (s *Store) findSyncKeys(part int) map[string]bool {
 	return keys
 }
 
-// inheritSyncKeys ends the list of a partition's sync keys, and marks their request IDs and reservations
-// instead. Those may be unconfirmed, and must be listed again if s stops before they end.
+// inheritSyncKeys replaces a partition's list of sync keys by marks on their request IDs and
+// reservations. Those may be unconfirmed, and must be listed again if s stops before they end.
 func (s *Store) inheritSyncKeys(part int) {
 	keys := s.ids.takeSyncKeys(part)
 	if len(keys) == 0 {
@@ -199,7 +200,8 @@ const maxIDChanges = 64
 
 func (w *idChanges) init() { w.byPart = make(map[int]map[string][]string) }
 
-// queueChange adds id to key's next Change, dropping the oldest beyond most.
+// queueChange adds id to key's next Change. It drops the oldest ID if the queue has reached the
+// length most.
 func (m *idCache) queueChange(part int, key, id string, most int) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -270,7 +272,7 @@ func (m *idCache) takeChangesLocked(part int, key string) []string {
 }
 
 // takeChanges drains key's ID changes, and adds the named IDs that are charged. keepGone keeps
-// freed IDs queued, because they must accompany the resent refund.
+// refunded IDs queued, because they must accompany the resent refund.
 func (m *idCache) takeChanges(now bucket.Instant, part int, key string, named []string, keepGone bool) (all []ChargedID) {
 	if len(named) == 0 && m.changes.keyCount.Load() == 0 {
 		return nil

@@ -154,7 +154,7 @@ func (ls *leases) extend(now bucket.Instant, p *bucket.Plan, b *bucket.Bucket, l
 	ls.sort()
 }
 
-// fairShare returns a borrower's max-min fair share of left tokens. sharers counts additional
+// fairShare returns a borrower's max-min fair share of the tokens left. sharers counts additional
 // parties with unbounded demand.
 func (ls *leases) fairShare(left, sharers, want int64) int64 {
 	wants := make([]int64, 0, len(ls.list))

@@ -15,8 +15,8 @@ type Lending struct {
 	// Serial increases per borrower, so stale and duplicate Lendings have no effect.
 	Serial uint64
 
-	// Kept is the tokens that the borrower keeps, and Returned those it returns, both 0 or more. It has
-	// spent the others.
+	// Kept is the tokens that the borrower keeps, and Returned those it gives back, both 0 or more.
+	// It has spent the rest of its lease.
 	Kept, Returned int64
 
 	// For is the requested, positive duration, from sending, on the borrower's clock. Lend sets it
@@ -24,8 +24,8 @@ type Lending struct {
 	// requested more.
 	For time.Duration
 
-	// Lend sets Leased to the spendable tokens (Kept plus new ones), and SetAside to those set aside. The
-	// borrower gets these with its first Lending after Store.Lent.
+	// Lend sets Leased to the spendable tokens (Kept plus new ones), and SetAside to those that
+	// await replication. The borrower gets the latter with its first Lending after Store.Lent.
 	Leased, SetAside int64
 }
 
@@ -60,8 +60,8 @@ func (s *Store) Lend(now bucket.Instant, part int, r *bucket.Request, ln *Lendin
 	return d, err
 }
 
-// tryLend marks the record as lowered, so that the replica accepts returned tokens. done is false
-// if a new key does not fit.
+// tryLend is one attempt of Lend. It marks the record as lowered, so that the replica accepts
+// returned tokens. done is false if a new key does not fit.
 func (s *Store) tryLend(now bucket.Instant, part int, number planNumber, r *bucket.Request, ln *Lending, d *bucket.Decision) (done bool, err error) {
 	sh, now, err := s.lockHeld(now, part)
 	if err != nil {
@@ -73,7 +73,7 @@ func (s *Store) tryLend(now bucket.Instant, part int, number planNumber, r *buck
 	}
 	tag, i := s.table.tagFor(part, r.Key), s.table.shardIndex(part)
 	if sh.find(tag, r.Key) == nil {
-		// shared buckets lend nothing
+		// Keys beyond StoreConfig.LimitKeys share a bucket, which grants no leases.
 		isShared := s.capacity.limitKeys > 0 && s.capacity.keysOf(s.capacity.limitIDOf(number, r.Key)) >= s.capacity.limitKeys
 		if r.Cost == 0 || !r.Limit.Lendable() || isShared {
 			return true, nil

@@ -46,7 +46,7 @@ type State struct {
 }
 
 // Hold makes s serve a partition, which is then held. Call it after Import. It marks nothing as
-// changed, so a new replica needs Export or touchAll.
+// changed, so a new replica needs Export.
 func (s *Store) Hold(part int) {
 	s.inheritSyncKeys(part)
 	s.setFrozen(part, false)
@@ -61,9 +61,9 @@ func (s *Store) Freeze(part int) { s.setFrozen(part, true) }
 //
 // Until Hold, ExportIDs then has one Refunded entry for each sync key: a key with a request ID or a
 // reservation that s admitted only once a replica had it. Leave these keys out of a merge with a
-// copy that continues the replica. That copy has all their confirmed changes, and may have retried
-// or rolled back the others. The merge would keep one debt, but the IDs and rollbacks of both.
-// In a store that imports the entries and then holds the partition, the keys remain sync keys.
+// copy that descends from the replica. That copy has all their confirmed changes, and may have
+// retried or rolled back the others. The merge would keep one debt, but the IDs and rollbacks of
+// both. In a store that imports the entries and then holds the partition, the keys remain sync keys.
 func (s *Store) FreezeChanged(part int) bool {
 	hadChanges := s.setFrozen(part, true)
 	if s.table.hasPartition(part) {
@@ -149,8 +149,8 @@ func (s *Store) Drop(part int) int {
 	return len(records)
 }
 
-// Export returns a partition's buckets, omitting full ones unless they have a history or would
-// start empty (see SetCold). It blocks checks on the shard.
+// Export returns a partition's buckets, omitting full ones unless they have a history (see
+// State.HasHistory) or would start empty (see SetCold). It blocks checks on the shard.
 func (s *Store) Export(now bucket.Instant, part int) []State {
 	if !s.table.hasPartition(part) {
 		return nil
@@ -212,8 +212,9 @@ func (s *Store) Import(now bucket.Instant, part int, states []State) error {
 // Reservations stay refundable, unlike when Import adopts another copy's debt, which may not
 // include them.
 //
-// If the states announce a later branch, the replica first ends its own, as the holder has. The
-// holder sends the shares only of keys that change, so the others' spend would count as new.
+// If the states announce a later branch (see Branch), the replica first ends its own, as the holder
+// has. The holder sends the spend per branch only for keys that change, so otherwise the spend of
+// the other keys would count as new.
 func (s *Store) Follow(now bucket.Instant, part int, states []State) error {
 	var err error
 	if m := decodeMetadata(states...); m.hasBranch {
@@ -282,7 +283,7 @@ func (s *Store) mergeState(now bucket.Instant, part int, number planNumber, st *
 	if plan.HasSlots() {
 		return true // the state only carries reservations
 	}
-	if isCopy { // a holder sends its parked records itself, so a replica neither parks nor resumes
+	if isCopy { // a holder sends its parked records (see parked.go) itself, so a replica neither parks nor resumes
 		defer s.mergeParked(now, part, st.Key)
 	}
 	incoming, r := plan.Arrive(now, st.Debt, st.Left), s.table.find(part, st.Key)

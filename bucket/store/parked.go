@@ -9,9 +9,10 @@ import (
 	"github.com/noriahq/noria/bucket"
 )
 
-// A key that switches from a quota or window to another period parks its debt, and resumes it on
-// return: see "Another period" in package limit. A period is a quota or window regardless of its
-// amount, such as "per month in UTC".
+// A period is a quota or window regardless of its amount, such as "per month in UTC". When a key
+// switches to a limit with another period, its debt is parked: saved in a separate record, which
+// that key owns. The key resumes the debt if it switches back. See "Another period" in
+// bucket/proofs.go.
 //
 // A parked record shares its owner's tag, so looking up a new key already loads the index entries
 // of its parked records.
@@ -74,7 +75,7 @@ func (s *Store) findParked(now bucket.Instant, part int, tag uint32, key string,
 // listed once, through its first parked record with debt.
 func (s *Store) representsOwner(now bucket.Instant, i int, p *record) bool {
 	owner, tag := ownerOf(p.key()), p.entryTag()
-	if bucket.CheckKey(owner) != nil || s.table.shards[i].find(tag, owner) != nil { // a stem that is a hash is no key
+	if bucket.CheckKey(owner) != nil || s.table.shards[i].find(tag, owner) != nil { // a hashed stem is not a valid key
 		return false
 	}
 	for _, other := range s.table.parkedOf(s.table.partitionOf(i, p), tag, owner) {
@@ -93,7 +94,8 @@ func (s *Store) mustPark(now bucket.Instant, r *record, number planNumber) bool 
 	return hasPeriod(from) && !compatiblePlans(from, s.plans.at(number)) && !r.bucket.Full(now, from)
 }
 
-// parkIfLeaving returns r, which may have moved, or nil if there is no room.
+// parkIfLeaving parks r's debt if the given plan has another period. It returns r, which may have
+// moved, or nil if there is no room.
 func (s *Store) parkIfLeaving(now bucket.Instant, part int, r *record, number planNumber) *record {
 	if !s.mustPark(now, r, number) {
 		return r
@@ -179,8 +181,8 @@ func (s *Store) dropParked(part int, p *record) {
 	s.resetRecord(part, p)
 }
 
-// dropResumed drops a replica's parked debt for the period that the holder has key in. The replica
-// may have missed its removal, which would undo a reset or refund after a failover.
+// dropResumed drops a replica's parked debt for the period that key has resumed at the holder. The
+// replica may have missed its removal, which would undo a reset or refund after a failover.
 func (s *Store) dropResumed(now bucket.Instant, part int, key string, number planNumber) {
 	if kindOf(key).rules().scope == scopeOwner {
 		return
@@ -191,8 +193,8 @@ func (s *Store) dropResumed(now bucket.Instant, part int, key string, number pla
 }
 
 // mergeParked follows a merge in which one copy may have parked the other's current period. The
-// larger debt counts. A hashed stem cannot be resolved, so its debt stays parked until the key
-// leaves the period and returns.
+// larger debt counts. An owner's key that is stored as a hash (see stemOf) cannot be looked up, so
+// its debt stays parked until the key leaves the period and returns.
 func (s *Store) mergeParked(now bucket.Instant, part int, key string) {
 	key = withoutPeriod(key)
 	tag := s.table.tagFor(part, key)

@@ -2,7 +2,8 @@ package store
 
 import "github.com/noriahq/noria/bucket"
 
-// This file keeps reservations correct when their key changes its plan.
+// This file keeps reservations correct when their key switches limits and its debt is parked: see
+// parked.go.
 
 // A parked debt includes the reservations active at that time. Each is copied, with its ID, to the
 // parked key. The copy is renewed, settled and canceled with the original, so the parked debt
@@ -11,7 +12,7 @@ import "github.com/noriahq/noria/bucket"
 // The methods below require the shard lock.
 
 // copyToParked copies owner's reservations to p. If one does not fit, its tokens stay spent in both
-// buckets. It then stops being returnable, or reservedSinceParking would count it again.
+// buckets. It then stops being refundable, or reservedSinceParking would count it again.
 func (rs *reservations) copyToParked(now bucket.Instant, part int, owner string, p *record) {
 	i, k := rs.table.shardIndex(part), rs.ofKey(now, part, owner)
 	if k == nil {
@@ -58,7 +59,7 @@ func (rs *reservations) copiesOf(now bucket.Instant, part int, key, id string) (
 	return copies
 }
 
-// endCopies undoes p's reservations. Its debt stays.
+// endCopies cancels p's reservations. Its debt stays.
 func (rs *reservations) endCopies(i int, p *record) {
 	if rs.extras.returnableOf(i, p) != nil {
 		for _, copied := range rs.extras.endReturnableFrom(i, rs.byShard[i].byKey[rs.table.shardKey(p)], 0) {

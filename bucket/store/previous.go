@@ -8,7 +8,8 @@ import (
 	"github.com/noriahq/noria/bucket"
 )
 
-// This file reports last period's spend from closing records: see closing.go.
+// This file reports the previous period's spend from closing records, which keep a budget's debt as
+// of the end of a period: see closing.go.
 
 // A Closing is a key's totals for the previous period of a calendar budget, in the units of package money.
 type Closing struct {

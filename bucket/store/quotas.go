@@ -20,8 +20,8 @@ const (
 	// eviction sample finds one.
 	rateShare = 16
 
-	// A limit whose quotas cannot be evicted stops at keysPerFree times the room that is left, so
-	// that a flood under some limits always leaves room for the others.
+	// A limit whose quotas cannot be evicted gets no new keys once it has keysPerFree times the
+	// remaining room, so that a flood under some limits always leaves room for the others.
 	keysPerFree = 15
 )
 

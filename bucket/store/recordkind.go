@@ -13,7 +13,7 @@ const (
 	kindGateway                       // a value that a gateway stores as a debt, such as a response's usage
 	kindParked                        // a key's debt under a quota or window that it has left: see parked.go
 	kindClosing                       // a budget's debt in the previous period: see closing.go
-	kindShare                         // the part of a key's debt that an earlier branch admitted: see branch.go
+	kindShare                         // the part of a key's debt that one diverged copy (branch) admitted: see branch.go
 	kindBranch                        // the partition's current branch
 	kindAncestor                      // see Ancestor
 	kindLoss                          // see Loss
@@ -62,7 +62,7 @@ type recordScope uint8
 const (
 	scopeRequest   recordScope = iota // requests name its key; only such a bucket can start cold
 	scopeOwner                        // it is attached to a request's key, its owner, and is found through that key
-	scopePartition                    // it describes the partition's lineage: see WithoutLineage
+	scopePartition                    // it is merge metadata of the partition: see WithoutLineage
 )
 
 // A countRule says which bounds of StoreConfig a record counts against.
@@ -104,7 +104,7 @@ const (
 	mergeSum                     // the branches' spend adds up if the limit has a period; otherwise as mergeMax
 	mergeShare                   // only together with the debt that it is part of
 	mergeBranch                  // the later branch wins, and the earlier one's spend becomes shares
-	mergeRound                   // the higher Reserved.Round wins, and then the one that has ended
+	mergeRound                   // the higher Reserved.Round wins; in a tie, the ended reservation
 	mergeHold                    // into the holds of its charge
 )
 

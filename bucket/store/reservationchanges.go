@@ -71,8 +71,8 @@ func (rs *reservations) completeChanges(now bucket.Instant, i, most int, to []Ch
 	return to
 }
 
-// appendChanges moves up to most queued reservations into their keys' Changes in to[first:],
-// appending Changes as needed.
+// appendChanges moves queued reservations, up to the count most, into their keys' Changes in
+// to[first:], appending Changes as needed.
 func (rs *reservations) appendChanges(now bucket.Instant, i, most int, to []Change, first int) []Change {
 	all := rs.byShard[i]
 	at := make(map[*keyReservations]int)
@@ -114,8 +114,8 @@ func (rs *reservations) changeOf(now bucket.Instant, i int, res *reservation) Ch
 	return c
 }
 
-// copyInto adds the reservations for ids, because the replica that acknowledged them may be gone,
-// and then unacknowledged ones, up to most entries. It sets c.State if missing.
+// copyInto adds to c the reservations with the given IDs, because the replica that acknowledged them
+// may be gone. It then adds unacknowledged ones, up to a total of most. It sets c.State if missing.
 func (rs *reservations) copyInto(now bucket.Instant, key string, ids []string, most int, c *Change) {
 	i, at := rs.table.shardIndex(c.Partition), shardKey{rs.table.numberOf(c.Partition), key}
 	all := rs.byShard[i]

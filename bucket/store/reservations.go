@@ -47,7 +47,8 @@ type reservation struct {
 	// refunds these units first, as if they had never been consumed.
 	waived int64
 
-	// settledOn is the branch of its settlement, or a later one; 0 for the present one. See mergerefunds.go.
+	// settledOn is the branch (see Store.Branch) of its settlement, or a later one; 0 for the
+	// present one. See mergerefunds.go.
 	settledOn uint64
 
 	// endedUnder is an ended reservation's plan. Once it is set, a Captured may call export without a lock.
@@ -295,8 +296,8 @@ func (rs *reservations) renew(i int, res *reservation, until bucket.Instant) {
 	rs.queueChange(i, res)
 }
 
-// end marks res settled or undone at the final cost charged, replicates that, and retains res until
-// the given time.
+// end marks res settled or canceled at the final cost charged, replicates that, and retains res
+// until the given time.
 func (rs *reservations) end(until bucket.Instant, i int, res *reservation, state reservationState, charged int64) {
 	rs.release(i, res)
 	res.state, res.charged, res.until = state, charged, until

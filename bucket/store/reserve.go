@@ -98,7 +98,7 @@ func (tx *txn) reserve(item *Item) (round uint64) {
 	return 0
 }
 
-// cancelReservation undoes c's reservation, and reports whether it was active. The caller refunds
+// cancelReservation cancels c's reservation, and reports whether it was active. The caller refunds
 // c. Comparing rounds keeps a late cancellation from hitting a newer reservation with that ID.
 func (s *Store) cancelReservation(now bucket.Instant, c *charge) bool {
 	res := s.reservations.find(now, c.part, c.perKey.key.key, c.id)

@@ -36,7 +36,7 @@ func (c Scan) Keys(ctx context.Context, now bucket.Instant, visit func(Match)) (
 	})
 }
 
-// Previous is Keys for the last period: see Store.scanPrevious.
+// Previous is Keys for the previous period of calendar budgets: see Closing.
 func (c Scan) Previous(ctx context.Context, now bucket.Instant, visit func(Closing)) (searched []byte, hasMore bool) {
 	return c.eachShard(ctx, func(i int, searched []byte) (count int) {
 		for _, one := range c.Store.closer.scanShard(now, i, c.Pattern.Prefix, searched) {

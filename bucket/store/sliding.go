@@ -9,8 +9,8 @@ import (
 	"github.com/noriahq/noria/bucket/internal/steps"
 )
 
-// This file makes sliding windows exact by logging each take. A reservation is returnable only
-// while its take is in the window.
+// This file makes sliding windows exact by logging each take (charge). A reservation is refundable
+// only while its take is in the window.
 
 // MaxStepBytes is the maximum length of State.Steps.
 const MaxStepBytes = steps.MaxBytes

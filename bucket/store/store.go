@@ -29,9 +29,9 @@ type StoreConfig struct {
 	//
 	// Quotas, Sliding windows, and Fixed windows of an hour or more evict other buckets until they
 	// fill 15/16 of MaxKeys, and then each other. If Sync requests use the victim's limit, the new
-	// key gets ErrFull instead. Such a limit gets it sooner, at 15 times as many keys as there is
-	// room left. The records of Branch, Restore, SetUnknown and scanPrevious are
-	// never evicted or counted, even in Stats.Keys. Banned keys are never evicted: see ErrBansFull.
+	// key gets ErrFull instead. Such a limit gets ErrFull sooner, once its key count is 15 times the
+	// remaining room. The records of Branch, Restore, SetUnknown and Scan.Previous are never evicted
+	// or counted, even in Stats.Keys. Banned keys are never evicted: see ErrBansFull.
 	MaxKeys int
 
 	// KeepQuotas protects all quotas with spend from MaxKeys. They are never evicted, so new ones get
@@ -212,7 +212,7 @@ func (s *Store) lockHeld(now bucket.Instant, part int) (*shard, bucket.Instant, 
 // an internal record. A key that starts empty (see SetCold) can be reset only after it has
 // requested tokens.
 //
-// Reset does not know the time, so call State first to keep a just-ended period for scanPrevious.
+// Reset does not know the time, so call State first to keep a just-ended period for Scan.Previous.
 func (s *Store) Reset(part int, key string) error {
 	if hasMarker(key) {
 		return bucket.CheckKey(key)
@@ -239,7 +239,7 @@ func (s *Store) Reset(part int, key string) error {
 
 // resetRecord requires the shard lock.
 func (s *Store) resetRecord(part int, r *record) {
-	// otherwise replicas, a partition with lost buckets or leases still need the record
+	// Replication, a cold partition (see SetCold) and extras such as leases need the record to stay.
 	if !s.tracker.isOn() && !s.cold.has(part) && r.bits&hasExtras == 0 {
 		s.dropRecord(s.table.shardIndex(part), r)
 		return

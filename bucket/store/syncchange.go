@@ -10,7 +10,8 @@ import (
 // A Sync request waits until a replica has its change. Changes may already have sent that in a late
 // or lost message, so the request's own message must not depend on the queues that Changes drains.
 //
-// The message also covers the key's parked and closing records.
+// The message also covers the key's spend under former limits (parked.go) and in the previous period
+// (closing.go).
 
 // Change returns key's bucket for synchronous replication. ok is false if there is nothing to
 // replicate. lowers means that tokens were refunded, so the replica must replace its state. The

@@ -40,7 +40,8 @@ func (t *table) partitionOf(i int, r *record) int {
 	return i<<t.width | int(tagPartition(r.tag, t.width))
 }
 
-// tagFor returns key's index tag. A record with an owner shares the owner's tag.
+// tagFor returns key's index tag: see tagOf. A parked or closing record has the tag of the key that
+// owns it.
 func (t *table) tagFor(part int, key string) uint32 { return t.requestTag(part, ownerOf(key)) }
 
 // requestTag is tagFor for a request's key, which has no owner.
@@ -80,7 +81,8 @@ func (t *table) parkedOf(part int, tag uint32, key string) []*record {
 	return t.attachedTo(part, tag, key, nil)
 }
 
-// attachedTo returns key's parked records, plus the closing records that selects, if not nil, accepts.
+// attachedTo returns key's parked records (see parked.go). If selects is not nil, it adds the
+// closing records (see closing.go) that selects accepts.
 func (t *table) attachedTo(part int, tag uint32, key string, selects func(closing *record) bool) (parked []*record) {
 	sh, stem := t.shardOf(part), stemOf(key)
 	if len(sh.index) == 0 {

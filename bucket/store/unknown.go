@@ -59,7 +59,7 @@ func (s *Store) Unknown(part int) (loss Loss, is bool) {
 func LossIn(states []State) (loss Loss) { return decodeMetadata(states...).loss }
 
 // UnknownPartitions returns the unknown partitions that s decides on, in ascending order. It omits
-// those that are written off: see Recovery.
+// those whose loss has been accepted (written off): see Recovery.
 func (s *Store) UnknownPartitions() []int {
 	s.cold.mu.Lock()
 	parts := slices.Sorted(maps.Keys(s.cold.since))

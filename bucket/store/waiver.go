@@ -14,7 +14,7 @@ const maxExactWaivers = 1 << 18
 // it up. Refill pays it off in one step, once the bucket has been full long enough.
 //
 // Decisions under the lowered limit are unaffected. If the burst grows again, the caller keeps its
-// tokens but may wait longer for more. Rounding up preserves the guarantees of package limit.
+// tokens but may wait longer for more. Rounding up preserves the guarantees in bucket/proofs.go.
 
 // The lowest bits of record.tag store the approximate waiver.
 const (

@@ -72,8 +72,8 @@ func (l *Log) Oldest() bucket.Instant {
 	return l.writers[0].at
 }
 
-// Freeing returns the time of the step whose expiry frees the given tokens, or all. It returns none
-// if l has no tokens.
+// Freeing returns the time of the step whose expiry frees the given tokens, or all. If l has no
+// tokens, it returns the argument none.
 func (l *Log) Freeing(tokens int64, none bucket.Instant) bucket.Instant {
 	for i := range l.steps {
 		tokens -= l.steps[i].tokens()
