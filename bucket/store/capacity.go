@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/keyparts"
 )
 
 // capacity counts a Store's keys in total, by kind and by limit, and decides whether more fit. It
@@ -170,7 +171,7 @@ func (cp *capacity) hashName(key string) uint64 {
 		return cp.hashDescriptor(rest)
 	}
 	name, mark, rest := cutPart(key)
-	if mark != ':' && mark != '#' {
+	if mark != ':' && mark != '#' && mark != keyparts.MarkMoney {
 		return 0
 	}
 	for rest != "" {
@@ -213,13 +214,9 @@ func cutPart(key string) (part string, mark byte, rest string) {
 	if len(key) > hash && key[0] == '#' {
 		return key[:1+hash], '#', key[1+hash:]
 	}
-	length, digits := 0, 0
-	for ; digits < len(key) && digits < 3 && '0' <= key[digits] && key[digits] <= '9'; digits++ {
-		length = 10*length + int(key[digits]-'0')
-	}
-	end := digits + 1 + length
-	if digits == 0 || end > len(key) || strings.IndexByte(":#@-!/*", key[digits]) < 0 {
+	mark, _, rest, ok := keyparts.Cut(key)
+	if !ok || strings.IndexByte(":#@-!/*", mark) < 0 && mark != keyparts.MarkMoney && keyparts.IDName(mark) == "" {
 		return "", 0, key
 	}
-	return key[:end], key[digits], key[end:]
+	return key[:len(key)-len(rest)], mark, rest
 }

@@ -312,3 +312,21 @@ func TestKeepQuotasOfAnotherBranch(t *testing.T) {
 		t.Errorf("%d quotas were restored, want %d", kept, imported)
 	}
 }
+
+// Two limits with the same amount have separate shares, whatever the marks of their keys.
+func TestEqualLimitsAreCountedApart(t *testing.T) {
+	for _, form := range []string{"1:%s3:%03d", "1$%s3:%03d", "1:%s3=%03d", "1$%s3+%03d", "1:%s3~%03d", "1:%s3^%03d"} {
+		s := newSmallStore(t)
+		take := func(name string, i int) error {
+			r := bucket.Request{Key: fmt.Sprintf(form, name, i), Limit: bucket.Limit{Burst: 5}, Cost: 1, Durability: bucket.Sync}
+			_, err := s.Take(0, 0, &r)
+			return err
+		}
+		for i := range smallKeys {
+			take("a", i)
+		}
+		if flooded, other := take("a", 999), take("b", 0); !errors.Is(flooded, bucket.ErrFull) || other != nil {
+			t.Errorf("%s: the flooded limit gets %v and the other %v, want ErrFull and nil", form, flooded, other)
+		}
+	}
+}
