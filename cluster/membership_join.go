@@ -100,7 +100,7 @@ func (n *Node) Join(ctx context.Context, seeds ...string) (err error) {
 	return n.readiness.awaitAgreement(ctx)
 }
 
-func (c *Config) membersFile() *known.File {
+func (c Config) membersFile() *known.File {
 	if c.MembersFile == "" {
 		return nil
 	}

@@ -200,16 +200,3 @@ func (s *Store) touch(part int, key string, replaces bool) {
 		s.tracker.markChanged(part, r, marks)
 	}
 }
-
-// touchAll marks all buckets of partition part as changed, for a new replica.
-func (s *Store) touchAll(part int) {
-	if !s.table.hasPartition(part) || !s.tracker.isOn() {
-		return
-	}
-	sh := s.table.shardOf(part)
-	sh.mu.Lock()
-	defer sh.mu.Unlock()
-	for _, r := range sh.recordsOf(s.table.numberOf(part), s.table.width) {
-		s.tracker.markChanged(part, r, 0)
-	}
-}

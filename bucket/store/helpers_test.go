@@ -1,12 +1,14 @@
 package store
 
 import (
+	"context"
 	"testing"
 	"time"
 
+	"pgregory.net/rapid"
+
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/internal/ideal"
-	"pgregory.net/rapid"
 )
 
 func storeOf(t testing.TB, c StoreConfig) *Store {
@@ -64,3 +66,40 @@ func checkMany(t *testing.T, times int, prop func(*rapid.T)) {
 }
 
 func newIdeal(l bucket.Limit) *ideal.Bucket { return ideal.New(l.Tokens, l.Per, l.Burst) }
+
+// touchAll marks all buckets of partition part as changed, for a new replica.
+func (s *Store) touchAll(part int) {
+	if !s.table.hasPartition(part) || !s.tracker.isOn() {
+		return
+	}
+	sh := s.table.shardOf(part)
+	sh.mu.Lock()
+	defer sh.mu.Unlock()
+	for _, r := range sh.recordsOf(s.table.numberOf(part), s.table.width) {
+		s.tracker.markChanged(part, r, 0)
+	}
+}
+
+// scanPrevious visits each key with the prefix that spent money in its previous calendar period. Of
+// several periods, the earliest to start counts. Keys over 494 bytes have no Closing.
+//
+// It searches and reports partitions as Find does, and calls visit in no particular order, under no lock.
+func (s *Store) scanPrevious(ctx context.Context, now bucket.Instant, prefix string, visit func(Closing)) (searched []byte) {
+	searched, _ = Scan{Store: s, Pattern: Pattern{Prefix: prefix}}.Previous(ctx, now, visit)
+	return searched
+}
+
+// takeChange is Change for a caller that calls Requeue on message loss. Changes then omits the
+// bucket until it changes again. It still repeats unacknowledged reservations, and refunds, which a
+// replica may have to ignore if reordered.
+func (s *Store) takeChange(now bucket.Instant, part int, key, id string, lowers bool) (c Change, ok bool) {
+	if !s.table.hasPartition(part) {
+		return Change{Partition: part}, false
+	}
+	sh := s.table.shardOf(part)
+	sh.mu.Lock()
+	defer sh.mu.Unlock()
+	s.closer.closeDue(now, part)
+	return s.copyChange(now, part, key,
+		copyOptions{ids: []string{id}, maxReserved: maxReservedPerChange(key), lowers: lowers, dequeue: true})
+}

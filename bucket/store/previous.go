@@ -1,7 +1,6 @@
 package store
 
 import (
-	"context"
 	"strings"
 	"time"
 
@@ -20,15 +19,6 @@ type Closing struct {
 	Spent      int64
 	Reserved   int64 // by calls of that period that are still running, besides Spent
 	Unknown    bool  // the partition may lack spend: see SetUnknown
-}
-
-// scanPrevious visits each key with the prefix that spent money in its previous calendar period. Of
-// several periods, the earliest to start counts. Keys over 494 bytes have no Closing.
-//
-// It searches and reports partitions as Find does, and calls visit in no particular order, under no lock.
-func (s *Store) scanPrevious(ctx context.Context, now bucket.Instant, prefix string, visit func(Closing)) (searched []byte) {
-	searched, _ = Scan{Store: s, Pattern: Pattern{Prefix: prefix}}.Previous(ctx, now, visit)
-	return searched
 }
 
 func (c *closer) scanShard(now bucket.Instant, i int, prefix string, searched []byte) map[string]Closing {

@@ -92,7 +92,7 @@ const (
 	listNever      listRule = iota
 	listByKey               // Store.Find and Scan.Keys
 	listByOwner             // the same, under the owner's key: see representsOwner
-	listAsPrevious          // Store.scanPrevious and Scan.Previous
+	listAsPrevious          // Scan.Previous
 )
 
 // A mergeRule says how Store.Restore combines the records of two copies that both have a branch.

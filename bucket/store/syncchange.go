@@ -31,21 +31,6 @@ func (s *Store) Change(now bucket.Instant, part int, key, id string, lowers bool
 	return s.copyChange(now, part, key, copyOptions{ids: []string{id}, maxReserved: maxReservedPerChange(key), lowers: lowers})
 }
 
-// takeChange is Change for a caller that calls Requeue on message loss. Changes then omits the
-// bucket until it changes again. It still repeats unacknowledged reservations, and refunds, which a
-// replica may have to ignore if reordered.
-func (s *Store) takeChange(now bucket.Instant, part int, key, id string, lowers bool) (c Change, ok bool) {
-	if !s.table.hasPartition(part) {
-		return Change{Partition: part}, false
-	}
-	sh := s.table.shardOf(part)
-	sh.mu.Lock()
-	defer sh.mu.Unlock()
-	s.closer.closeDue(now, part)
-	return s.copyChange(now, part, key,
-		copyOptions{ids: []string{id}, maxReserved: maxReservedPerChange(key), lowers: lowers, dequeue: true})
-}
-
 // TakeChanges combines takeChange and Parked for many requests of one key. ids has one entry,
 // possibly "", per request. The result is about 220 KiB at most, and covers the first count
 // requests, at least one.

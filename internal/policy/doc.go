@@ -2,7 +2,7 @@
 // and reads no clock.
 //
 // The manual describes [the policy] and its [keys and conditions]. Editors can use
-// noria.schema.json in this directory.
+// docs/reference/noria.schema.json.
 //
 // [Parse] returns a [Policy] or all errors in the file. [Policy.Warnings] returns warnings.
 // [Policy.Routing] finds a request's routes, and [Route.Meet] collects the applicable limits with

@@ -141,7 +141,7 @@ func TestSchema(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	golden(t, "noria.schema.json", string(b)+"\n")
+	golden(t, "../../docs/reference/noria.schema.json", string(b)+"\n")
 }
 
 // validate returns the first violation of s in n, or "".

@@ -151,7 +151,7 @@ func (c Config) validate() error {
 	case c.Journal != nil && (c.Saved == nil || c.NewSaved == nil || c.Epoch.IsZero()):
 		return errors.New("core: Journal needs Saved, NewSaved and Epoch")
 	case c.MoveRate < 0:
-		return fmt.Errorf("core: Pace is %d, want at least 0", c.MoveRate)
+		return fmt.Errorf("core: MoveRate is %d, want at least 0", c.MoveRate)
 	}
 	return nil
 }

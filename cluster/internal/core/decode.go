@@ -115,8 +115,6 @@ func (r *reader) term() Term {
 	return Term(v)
 }
 
-func (r *reader) stage() Stage { return Stage(r.uintUpTo(uint64(stages - 1))) }
-
 // maxTerm lasts over a century and fits in a route.
 const maxTerm = copies.Final
 

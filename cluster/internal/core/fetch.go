@@ -62,7 +62,7 @@ func (n *Core) sendFetched(now bucket.Instant, m *member) {
 	k := n.bulkPacker(now, m, Handoff)
 	drainQueue(m, &f.order, k, func(p int) {
 		if round := f.rounds[p]; round > 0 {
-			k.add(n.exportFetched(now, m, p, round)...)
+			k.add(n.exportFetched(now, p, round)...)
 		}
 		delete(f.rounds, p)
 	})
@@ -71,8 +71,8 @@ func (n *Core) sendFetched(now bucket.Instant, m *member) {
 	}
 }
 
-// exportFetched exports the local replica of p for m, or else its saved buckets, if any.
-func (n *Core) exportFetched(now bucket.Instant, m *member, p int, round uint64) []Parcel {
+// exportFetched exports the local replica of p, or else its saved buckets, if any.
+func (n *Core) exportFetched(now bucket.Instant, p int, round uint64) []Parcel {
 	q, from := &n.parts[p], inReplicas
 	if q.isReplicaSplit() {
 		n.stashReplica(now, p)

@@ -160,7 +160,7 @@ func TestOutdatedCopyMeetsColdReplica(t *testing.T) {
 		s.withHeir("kill", s.holderOf(0))
 		s.wait("6s")
 		holder := s.holderOf(0)
-		parcels := s.cores[holder.parts[0].replication.get().heir.id].exportFetched(s.now, &member{}, 0, 999)
+		parcels := s.cores[holder.parts[0].replication.get().heir.id].exportFetched(s.now, 0, 999)
 		s.doTo("repair", s.first)
 		from := s.first.members[holder.Self]
 		s.first.onReplicate(s.now, from, &Message{Kind: Replicate, Round: 1000, Parts: parcels}, &Reply{})

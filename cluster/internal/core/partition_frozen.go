@@ -7,7 +7,7 @@ import (
 
 // A frozenCopy describes the buckets in Config.Store while they are not served: those that this
 // node last served, merged with the copies that it has received since.
-type frozenCopy struct { //nolint:recvcheck // readers get a copy from sparse.get
+type frozenCopy struct {
 	description
 	heirHadAll bool // at freezing, all changes had been sent to a full replica: see describeOwn
 	isOwn      bool // nothing has been merged since

@@ -338,7 +338,7 @@ func TestRestartedHeirReportsAndSendsFullCopy(t *testing.T) {
 		}
 
 		reported := q.report().fullSeq
-		sent := heir.exportFetched(s.now, heir.members[holder.Self], 0, 1)[0].description
+		sent := heir.exportFetched(s.now, 0, 1)[0].description
 		if reported != sent.FullSeq() || (reported == 0) != isOutdated || sent.Last.Seq != out.Msg.Round {
 			t.Errorf("outdated %t: the heir reports the full replica %d, and sends %+v", isOutdated, reported, sent)
 		}

@@ -117,7 +117,7 @@ func (w *fixture) with(change func(*fixtureState)) fixtureState {
 func (w *fixture) snapshot() fixtureState     { return w.with(func(*fixtureState) {}) }
 func (w *fixture) set(p ports)                { w.with(func(s *fixtureState) { s.ports = p }) }
 func (w *fixture) Absent() []core.Incarnation { return w.snapshot().absent }
-func (w *fixture) hasExited() bool { return w.Assess(w.members, nil, "").Exited.Has(w.b) }
+func (w *fixture) hasExited() bool            { return w.Assess(w.members, nil, "").Exited.Has(w.b) }
 
 func (w *fixture) withoutB() []gossip.Member { return slices.Delete(slices.Clone(w.members), 1, 2) }
 

@@ -78,10 +78,10 @@ func TestAdminNeedsToken(t *testing.T) {
 func TestFleetWithoutNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		failed, err := noria.Start(t.Context(), noria.Config{Listen: "no address", Logger: slog.New(slog.DiscardHandler)})
-		defer failed.Close()
 		if !errors.Is(err, noria.ErrStopped) {
 			t.Fatalf("Start = %v, want ErrStopped", err)
 		}
+		defer failed.Close()
 		fleet := &loggingFleet{Fleet: failed}
 		s := open(t.Context(), t, fleet, writePolicy(t, text))
 		s.expect("/api", "wrong", 401)
