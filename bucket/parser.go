@@ -36,7 +36,7 @@ const maxText = 200
 // The result is valid. An error wraps ErrLimit, and gives the 1-based byte column, about 100 bytes
 // of s at most, and a suggestion. Time zone lookups are not cached, and may read a file.
 func ParseLimit(s string) (Limit, error) {
-	p := parser{scanner: scanner{text: s}}
+	p := parser{text: s}
 	if len(s) > maxText {
 		p.fail(maxText, "a limit must be at most %d bytes, found %d", maxText, len(s))
 		return Limit{}, p.err

@@ -72,8 +72,10 @@ func verifyRefunds(s refundScenario, refund refunder, loose bool) error {
 	if err != nil {
 		return err
 	}
-	d := refundChecker{refund: refund, undone: make(map[int]bool), extra: make(map[int]bool)}
-	d.checker = checker{p: p, ideal: newIdeal(s.Limit), now: s.Start}
+	d := refundChecker{
+		refund: refund, undone: make(map[int]bool), extra: make(map[int]bool),
+		checker: checker{p: p, ideal: newIdeal(s.Limit), now: s.Start},
+	}
 	for i, st := range s.Steps {
 		d.advance(st.Step)
 		d.latest = max(d.latest, d.now)

@@ -35,7 +35,7 @@ func (n *Node) Block(ctx context.Context, req bucket.Request, d time.Duration) (
 		return err
 	}
 	bucket.ApplyDefaults(&req)
-	b := blockCall{holder: &n.holder, Check: protocol.Check{Partition: v.Table.Partition(ring.Hash(req.Key)), Request: req, BlockFor: d}}
+	b := blockCall{holder: &n.holder, Partition: v.Table.Partition(ring.Hash(req.Key)), Request: req, BlockFor: d}
 	if err := b.deliver(ctx); err != nil {
 		return err
 	}

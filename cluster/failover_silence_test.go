@@ -89,7 +89,7 @@ func TestGatewaysFollowTheQuorum(t *testing.T) {
 					}
 				}
 				for i, cutOff := range faults {
-					for _, lost := range strings.Split(cutOff, "") {
+					for lost := range strings.SplitSeq(cutOff, "") {
 						for _, other := range holders {
 							if !strings.Contains(cutOff, other) {
 								c.BreakLink(lost, other, clustertest.Drop)

@@ -59,10 +59,11 @@ func (f *billedCluster) isEarly() bool {
 func (f *billedCluster) reserve(name string, k int, grant int64) {
 	f.t.Helper()
 	f.calls++
-	c := openCall{isEarly: f.isEarly(), Request: bucket.Request{
-		Key: fmt.Sprintf("4$team2:%02d", k), Limit: monthly(), Cost: 1000, ID: fmt.Sprint(f.calls), Reserve: time.Hour,
+	c := openCall{
+		isEarly: f.isEarly(),
+		Key:     fmt.Sprintf("4$team2:%02d", k), Limit: monthly(), Cost: 1000, ID: fmt.Sprint(f.calls), Reserve: time.Hour,
 		OnLost: bucket.Deny, ColdStart: bucket.Full,
-	}}
+	}
 	c.Limit.Burst += grant
 	if d, err := f.Node(name).Check(f.t.Context(), c.Request); err != nil || !d.Allowed {
 		f.t.Fatalf("reserve %s: %+v, %v", c.Key, d, err)

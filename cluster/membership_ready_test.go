@@ -24,7 +24,7 @@ type noPeer struct{ protocol.Peer }
 func viewOf(self string, names string) (*Node, *peers.View) {
 	v := &peers.View{}
 	for _, r := range names {
-		m := &peers.Member{Member: gossip.Member{ID: ring.Member(r), Boot: uint64(r-'a') + 1}}
+		m := &peers.Member{ID: ring.Member(r), Boot: uint64(r-'a') + 1}
 		if string(r) != self {
 			m.Conn = noPeer{}
 		}

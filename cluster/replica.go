@@ -27,10 +27,8 @@ type replica struct {
 // otherwise be rejected wait for a late heir. The others wait at most until the deadline soon.
 func (c *replica) change(soon bucket.Instant) commit.Change {
 	change := commit.Change{
-		SyncChange: core.SyncChange{
-			Partition: c.part, Key: c.req.Key, ID: c.req.ID,
-			Lowers: c.op == protocol.OpCredit || c.op == protocol.OpRefund || c.op == protocol.OpReset || c.clears,
-		},
+		Partition: c.part, Key: c.req.Key, ID: c.req.ID,
+		Lowers:   c.op == protocol.OpCredit || c.op == protocol.OpRefund || c.op == protocol.OpReset || c.clears,
 		Deadline: c.end, IsUrgent: c.op != protocol.OpTake && c.op != protocol.OpDrain,
 	}
 	if c.op == protocol.OpCredit {

@@ -305,7 +305,7 @@ func TestReportOfLargeScheduler(t *testing.T) {
 			turn, err := a.Scheduler().Wait(t.Context(), schedule.Call{
 				Name: "gpu", Key: fmt.Sprint(i / 20), Tenant: fmt.Sprint(i, strings.Repeat("\x01", 120)), Weight: 1,
 				MaxWait: time.Second, MaxWaiters: 1,
-				Demands: []schedule.Demand{{Request: bucket.Request{Key: "calls", Limit: limit(t, "1000/s"), Cost: 1}}},
+				Demands: []schedule.Demand{{Key: "calls", Limit: limit(t, "1000/s"), Cost: 1}},
 			}, check)
 			if turn == nil {
 				t.Fatalf("call %d got no turn: %v", i, err)

@@ -30,9 +30,10 @@ func (n *Node) Reset(ctx context.Context, key string) (err error) {
 		return err
 	}
 	// A bucket does not record its durability, so every reset is sync.
-	r := resetCall{holder: &n.holder, Check: protocol.Check{
+	r := resetCall{
+		holder:    &n.holder,
 		Partition: v.Table.Partition(ring.Hash(key)), Request: bucket.Request{Key: key, Durability: bucket.Sync},
-	}}
+	}
 	return r.deliver(ctx)
 }
 

@@ -34,7 +34,8 @@ func testContext(t testing.TB) context.Context {
 	return ctx
 }
 
-func cost(n int64) *int64 { return &n }
+//go:fix inline
+func cost(n int64) *int64 { return new(n) }
 
 func concurrently(n int, f func(i int)) {
 	var calls sync.WaitGroup

@@ -41,7 +41,7 @@ func TestResumedNode(t *testing.T) {
 	)
 	began := time.Now()
 	send := func(c harness.Client, i int, tokens int64) {
-		if a := mustCheck(t, c, harness.Check{Key: lost[i], Limit: limit, Cost: cost(tokens)}); a.Allowed {
+		if a := mustCheck(t, c, harness.Check{Key: lost[i], Limit: limit, Cost: new(tokens)}); a.Allowed {
 			mu.Lock()
 			defer mu.Unlock()
 			admitted[i] += tokens

@@ -73,7 +73,7 @@ func (s savedState) spending() (checks []harness.Check) {
 }
 
 func (s savedState) check(key, limit string, tokens int64) harness.Check {
-	return harness.Check{Key: s.name + "/" + key, Limit: limit, Cost: cost(tokens), Durability: "sync"}
+	return harness.Check{Key: s.name + "/" + key, Limit: limit, Cost: new(tokens), Durability: "sync"}
 }
 
 func writeSavedState(t *testing.T, f *persistentCluster, name string) savedState {

@@ -86,7 +86,7 @@ func TestQuotaSurvivesFullRestart(t *testing.T) {
 	spend := func(tokens int64) {
 		for i, key := range keys {
 			if a := mustCheck(t, f.nodes()[i%3].HTTP(),
-				harness.Check{Key: key, Limit: limit, Cost: cost(tokens), ID: fmt.Sprint(key, tokens)}); !a.Allowed {
+				harness.Check{Key: key, Limit: limit, Cost: new(tokens), ID: fmt.Sprint(key, tokens)}); !a.Allowed {
 				t.Errorf("check of %d of %s = %+v, want allowed", tokens, key, a)
 			}
 		}

@@ -3,6 +3,7 @@ package store
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"testing"
 
 	"pgregory.net/rapid"
@@ -40,9 +41,7 @@ func (c *branchCopy) spend(number int, cost int64) {
 
 func (c *branchCopy) restore(from *branchCopy) {
 	c.must(c.Restore(0, 0, from.Export(0, 0), nil))
-	for number, cost := range from.charges {
-		c.charges[number] = cost
-	}
+	maps.Copy(c.charges, from.charges)
 }
 
 // debts returns the quota's debt, and the sum of the charges.

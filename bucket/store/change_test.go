@@ -133,7 +133,7 @@ func TestChangesReturnsCurrentStateOnce(t *testing.T) {
 		}
 	}
 	second := bucket.Instant(time.Second)
-	want := Change{Partition: 2, State: State{Key: "k", Limit: l, Debt: 4 * int64(time.Second)}}
+	want := Change{Partition: 2, Key: "k", Limit: l, Debt: 4 * int64(time.Second)}
 	if got, ok := s.State(second, 2, "k"); !ok || got != want.State {
 		t.Errorf("State = %+v, %v; want %+v", got, ok, want.State)
 	}
@@ -147,7 +147,7 @@ func TestChangesReturnsCurrentStateOnce(t *testing.T) {
 	if got, ok := s.State(second, 2, "k"); ok {
 		t.Errorf("State after a reset = %+v", got)
 	}
-	want = Change{Partition: 2, State: State{Key: "k", Limit: l}, Replaces: true}
+	want = Change{Partition: 2, Key: "k", Limit: l, Replaces: true}
 	if got := s.Changes(second, 10, []Change{{}}); len(got) != 2 || !cmp.Equal(got[1], want) {
 		t.Errorf("Changes after a reset = %+v, want %+v", got, want)
 	}

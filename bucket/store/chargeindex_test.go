@@ -20,7 +20,7 @@ func TestChargeIndexMatchesMap(t *testing.T) {
 			case k != model[key]:
 				t.Fatalf("found %p for %v, want %p", k, key, model[key])
 			case k == nil:
-				model[key] = &keyCharges{indexEntry: indexEntry{hash: hash, key: key}}
+				model[key] = &keyCharges{hash: hash, key: key}
 				index.add(model[key])
 			default:
 				index.remove(k)

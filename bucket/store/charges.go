@@ -173,7 +173,7 @@ func (rf *refunds) addCharge(now bucket.Instant, key string, c *charge) {
 		rf.dropExpiredCharges(rf.holdTime(now), i, isFull)
 	}
 	if c.perKey = rf.findCharges(c.part, key); c.perKey == nil {
-		c.perKey = &keyCharges{indexEntry: indexEntry{hash: rf.hash(key), key: shardKey{rf.table.numberOf(c.part), strings.Clone(key)}}}
+		c.perKey = &keyCharges{hash: rf.hash(key), key: shardKey{rf.table.numberOf(c.part), strings.Clone(key)}}
 		c.perKey.unlisted = c.perKey.unlistedBuf[:0]
 		all.byKey.add(c.perKey)
 	}

@@ -107,7 +107,7 @@ func (rs *reservations) appendChanges(now bucket.Instant, i, most int, to []Chan
 // changeOf returns res's bucket as a Change without reservations.
 func (rs *reservations) changeOf(now bucket.Instant, i int, res *reservation) Change {
 	part := i<<rs.table.width | int(res.perKey.key.number)
-	c := Change{Partition: part, State: State{Key: res.perKey.key.key, Limit: rs.plans.at(res.plan).Limit()}}
+	c := Change{Partition: part, Key: res.perKey.key.key, Limit: rs.plans.at(res.plan).Limit()}
 	if r := rs.table.find(part, c.Key); r != nil {
 		c.State = rs.extras.exportState(now, i, r, rs.extras.owed(now, i, r))
 	}

@@ -79,7 +79,7 @@ func TestSettledAndRefundedExactly(t *testing.T) {
 		}
 		for n := range rapid.Uint64Range(1, 30).Draw(rt, "steps") {
 			now += bucket.Instant(rapid.Int64Range(0, 10).Draw(rt, "pause")) * bucket.Instant(10*time.Millisecond)
-			a := &taken{Request: bucket.Request{Key: "k", Limit: l, Cost: rapid.Int64Range(1, 30).Draw(rt, "cost"), ID: fmt.Sprint(n)}, at: now}
+			a := &taken{Key: "k", Limit: l, Cost: rapid.Int64Range(1, 30).Draw(rt, "cost"), ID: fmt.Sprint(n), at: now}
 			switch rapid.SampledFrom([]string{"take", "reserve", "charge", "end", "move"}).Draw(rt, "step") {
 			case "reserve":
 				a.Reserve = time.Hour

@@ -106,15 +106,15 @@ func nameOf(id ring.Member, boot uint64) string {
 }
 
 func parseName(name string) (id ring.Member, boot uint64, err error) {
-	at := strings.LastIndexByte(name, '/')
-	if at < 0 {
+	before, after, ok := strings.CutLast(name, "/")
+	if !ok {
 		return "", 0, fmt.Errorf("name %q: expected id/boot", name)
 	}
-	id = ring.Member(name[:at])
+	id = ring.Member(before)
 	if err := checkID(id); err != nil {
 		return "", 0, fmt.Errorf("name %q: %w", name, err)
 	}
-	boot, err = strconv.ParseUint(name[at+1:], 10, 64)
+	boot, err = strconv.ParseUint(after, 10, 64)
 	if err != nil || nameOf(id, boot) != name {
 		return "", 0, fmt.Errorf("name %q: expected id/boot, where boot is a number", name)
 	}

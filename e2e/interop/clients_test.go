@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"os/exec"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -53,7 +54,7 @@ func TestClients(t *testing.T) {
 		for _, name := range names {
 			t.Run(name, func(t *testing.T) {
 				t.Parallel()
-				out := run(t, program, append(args[:len(args):len(args)], url, name)...)
+				out := run(t, program, append(slices.Clip(args), url, name)...)
 				checkOutcome(t, name, out)
 				checkTokens(t, name, provider, gateway)
 			})

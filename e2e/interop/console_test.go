@@ -192,8 +192,7 @@ func load(t *testing.T, nodes []*harness.Node, callers int, pause time.Duration)
 				at := i % len(mine)
 				if _, err := mine[at].Check(ctx,
 					harness.Check{Key: fmt.Sprintf("user:%03d", zipf.Uint64()), Limit: "10/s burst 40"}); err != nil {
-					var p *harness.Problem
-					if !errors.As(err, &p) {
+					if _, ok := errors.AsType[*harness.Problem](err); !ok {
 						mine = slices.Delete(mine, at, at+1)
 					}
 				}

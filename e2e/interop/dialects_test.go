@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"encoding/json"
 	"io"
+	"maps"
 	"math"
 	"net/http"
 	"strings"
@@ -86,9 +87,7 @@ func serveResponses(t *exchange) int64 {
 	part := object{"item_id": "msg_1", "output_index": 0, "content_index": 0}
 	with := func(key string, value any) object {
 		fields := object{key: value}
-		for k, v := range part {
-			fields[k] = v
-		}
+		maps.Copy(fields, part)
 		return fields
 	}
 	send("response.created", object{"response": response("in_progress")})

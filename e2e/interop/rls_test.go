@@ -201,7 +201,7 @@ func hits(t *testing.T, n *harness.Node, result string) int {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, line := range strings.Split(string(page), "\n") {
+	for line := range strings.SplitSeq(string(page), "\n") {
 		if strings.HasPrefix(line, "noria_rls_hits_total{") && strings.Contains(line, `"`+result+`"`) && strings.Contains(line, "sale") {
 			if m := regexp.MustCompile(` ([0-9.e+]+)$`).FindStringSubmatch(line); m != nil {
 				count, err := strconv.ParseFloat(m[1], 64)

@@ -21,7 +21,7 @@ var errModels = errors.New("the request names too many models to check against i
 
 // LimitNamed returns the limit with that name on the request's routes, or nil. It finds each limit of q.Verdict.
 func (q *Request) LimitNamed(name string) *policy.Limit {
-	routing := policy.Routing{Reading: policy.Reading{Route: q.route.Route}, Others: q.Attributes.Others}
+	routing := policy.Routing{Route: q.route.Route, Others: q.Attributes.Others}
 	for reading := range routing.All() {
 		if i := slices.IndexFunc(reading.Route.Limits, func(l *policy.Limit) bool { return l.Name == name }); i >= 0 {
 			return reading.Route.Limits[i]

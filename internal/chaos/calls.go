@@ -30,7 +30,7 @@ type request struct {
 
 func (h *History) requestOf(r *Record) request {
 	return request{
-		Span: oracle.Span{From: r.Called, To: r.Returned}, keys: h.keysOf(r), cost: int64(r.Cost),
+		From: r.Called, To: r.Returned, keys: h.keysOf(r), cost: int64(r.Cost),
 		refund: int64(r.Refund), settled: r.Settled,
 		node: r.Asked, outcome: r.Outcome, degraded: r.Source == SourceDegraded,
 	}
@@ -64,7 +64,7 @@ func (h *History) yieldTries(j *Joint, cost int64, yield func(request) bool) boo
 	}
 	for _, t := range j.Tries {
 		q := request{
-			Span: oracle.Span{From: t.Called, To: t.Returned}, keys: keys, cost: cost, id: j.ID, node: t.Asked,
+			From: t.Called, To: t.Returned, keys: keys, cost: cost, id: j.ID, node: t.Asked,
 			outcome: t.Outcome, degraded: t.Degraded,
 		}
 		if !yield(q) {

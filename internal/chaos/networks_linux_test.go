@@ -50,7 +50,7 @@ func listNamespaces(t *testing.T, prefix string) []string {
 		t.Fatal(err)
 	}
 	var found []string
-	for _, name := range strings.Fields(string(out)) {
+	for name := range strings.FieldsSeq(string(out)) {
 		if strings.HasPrefix(name, prefix) {
 			found = append(found, name)
 		}

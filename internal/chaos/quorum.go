@@ -97,7 +97,7 @@ func (h *History) isolatedSides() (all []isolation) {
 		if f.Kind != Cut || f.Partial || !h.isOnlyFault(i) {
 			continue
 		}
-		in := isolation{Span: oracle.Span{From: f.Down + failoverWait + f.Late, To: cmp.Or(f.Healing, f.Over)}, cause: f}
+		in := isolation{From: f.Down + failoverWait + f.Late, To: cmp.Or(f.Healing, f.Over), cause: f}
 		for _, side := range f.Apart {
 			if 2*h.Plan.countHolders(side) <= f.Holders {
 				in.nodes = append(in.nodes, side...)
@@ -123,7 +123,7 @@ func (h *History) loneSurvivors() (all []isolation) {
 			if up > 1 || !h.hasFixedQuorum(f.Began) {
 				continue
 			}
-			in := isolation{Span: oracle.Span{From: f.Down + failoverWait + f.Late, To: h.Took}, nodes: h.Nodes, cause: f}
+			in := isolation{From: f.Down + failoverWait + f.Late, To: h.Took, nodes: h.Nodes, cause: f}
 			if next := slices.IndexFunc(h.Faults[i:], func(o Fault) bool { return o.Kind == Join }); next >= 0 {
 				in.To = h.Faults[i+next].Began
 			}

@@ -19,7 +19,7 @@ func (h *History) outages() (all []outage) {
 		if isGraceful(f.Kind) || f.isShortStall() || isKill(f.Kind) && f.Kind != KillAll && !h.hasFixedQuorum(f.Began) {
 			continue
 		}
-		o := outage{Span: oracle.Span{From: f.Began - fenceWait, To: max(h.spanOf(f).To, h.convergedAt(f)+cooldown)}}
+		o := outage{From: f.Began - fenceWait, To: max(h.spanOf(f).To, h.convergedAt(f)+cooldown)}
 		o.even = h.isEvenSplit(f) || f.Holders == 2 || f.Kind == KillAll && f.Holders%2 == 0
 		if f.Kind == Kill && f.Calm == 0 {
 			o.To = forever // the quorum did not return

@@ -189,8 +189,8 @@ func plainMessage(message string) string {
 func fieldNames() []string {
 	var all []string
 	for _, t := range []reflect.Type{reflect.TypeFor[Plan](), reflect.TypeFor[Limit](), reflect.TypeFor[Step](), reflect.TypeFor[Surge]()} {
-		for i := range t.NumField() {
-			if name, _, _ := strings.Cut(t.Field(i).Tag.Get("yaml"), ","); name != "" {
+		for field := range t.Fields() {
+			if name, _, _ := strings.Cut(field.Tag.Get("yaml"), ","); name != "" {
 				all = append(all, name)
 			}
 		}

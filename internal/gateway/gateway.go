@@ -367,7 +367,7 @@ func targetOf(h http.Header, p *policy.Policy, r *http.Request, isUsage bool) (t
 		return target.Target{}, problem.New("bad-method", http.StatusMethodNotAllowed, "Method not allowed",
 			r.Method+" is not forwarded, because it could expose what the gateway adds to upstream requests, or bypass the gateway")
 	case isUsage:
-		return target.Target{Routing: policy.Routing{Reading: policy.Reading{Route: usageRoute(p)}}, Host: r.Host, URL: r.URL}, nil
+		return target.Target{Route: usageRoute(p), Host: r.Host, URL: r.URL}, nil
 	}
 	return validate(p, r, nil)
 }

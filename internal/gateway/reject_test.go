@@ -3,6 +3,7 @@ package gateway_test
 import (
 	"context"
 	"io"
+	"maps"
 	"net"
 	"net/http"
 	"strconv"
@@ -224,9 +225,7 @@ routes:
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			r := newFixture(t, policy, hosts{"up": http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-				for name, values := range expected {
-					w.Header()[name] = values
-				}
+				maps.Copy(w.Header(), expected)
 				w.WriteHeader(c.status)
 			})})
 			res, _ := r.do("POST", c.path, chat(10, ""))
@@ -234,9 +233,7 @@ routes:
 			for name, values := range expected {
 				want[name] = values[0]
 			}
-			for name, value := range c.more {
-				want[name] = value
-			}
+			maps.Copy(want, c.more)
 			for name, values := range res.Header {
 				if strings.Contains(name, "Ratelimit") && strings.Join(values, "|") != want[name] {
 					t.Errorf("%s %d: %s is %q, want %q", c.path, c.status, name, values, want[name])

@@ -313,7 +313,7 @@ func TestCachedDenialSkipsOtherLimits(t *testing.T) {
 			user := fmt.Sprintf("user-%d", i)
 			for range 5 {
 				res, _ := r.do("GET", "/", "", "X-User", user, "X-Tier", "free")
-				for _, part := range strings.Split(res.Header.Get("RateLimit"), ", ") {
+				for part := range strings.SplitSeq(res.Header.Get("RateLimit"), ", ") {
 					if strings.HasSuffix(part, ";r=0;t=0") {
 						t.Errorf("%s: %d reports %q for a limit that was not checked", user, res.StatusCode, part)
 					}

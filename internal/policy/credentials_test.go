@@ -36,7 +36,7 @@ func TestWarnAnonymousCredentialUse(t *testing.T) {
 		"upstream_tls: {ca: ca.pem}":                   "",
 		"upstreams: 'http://up/deployments/gpt-4o/v1'": "",
 	}
-	for _, name := range strings.Fields(`Authorization Proxy-Authorization X-Api-Key Api-Key Apikey X-Goog-Api-Key Ocp-Apim-Subscription-Key
+	for name := range strings.FieldsSeq(`Authorization Proxy-Authorization X-Api-Key Api-Key Apikey X-Goog-Api-Key Ocp-Apim-Subscription-Key
 		Cookie X-Auth-Token Private-Token Helicone-Auth Cf-Access-Client-Secret X-Amz-Security-Token X-Password X_api_key`) {
 		routes["headers: {"+name+": s3cret}"] = "header " + name
 	}

@@ -68,7 +68,7 @@ func (d *decoder) readFields(table []field, n *strict.Node, path []string) {
 		if !ok {
 			g = strict.Field{}
 		}
-		d.readField(f, g, append(path[:len(path):len(path)], f.name))
+		d.readField(f, g, append(slices.Clip(path), f.name))
 	}
 }
 
@@ -105,7 +105,7 @@ func (d *decoder) readField(f field, given strict.Field, path []string) {
 	case f.entry != nil:
 		for _, e := range d.addEntries(d.readEntries(f, given.Value, path), f, path) {
 			table, done := f.entry(value{text: e.Name, at: namePos(e)})
-			before, at := len(d.lines), append(path[:len(path):len(path)], e.Name)
+			before, at := len(d.lines), append(slices.Clip(path), e.Name)
 			d.readSection(table, e.Value, at, func() { done(namePos(e)) })
 			if len(path) == 1 {
 				d.compactEntry(before, at)
@@ -115,14 +115,14 @@ func (d *decoder) readField(f field, given strict.Field, path []string) {
 		set := f.put // capturing f would allocate per field and entry
 		for _, e := range d.addEntries(d.readEntries(f, given.Value, path), f, path) {
 			put := field{setScalar: func(v value) error { return set(e.Name, v) }}
-			d.readValue(put, e.Value, append(path[:len(path):len(path)], e.Name))
+			d.readValue(put, e.Value, append(slices.Clip(path), e.Name))
 		}
 		d.addCanonicalLine(f, path)
 	case f.putList != nil:
 		set := f.putList
 		for _, e := range d.readEntries(f, given.Value, path) {
 			put := field{setList: func(vs []value) []error { return set(value{e.Name, namePos(e)}, vs) }}
-			d.readList(put, e.Value, append(path[:len(path):len(path)], e.Name))
+			d.readList(put, e.Value, append(slices.Clip(path), e.Name))
 		}
 		d.addCanonicalLine(f, path)
 	}

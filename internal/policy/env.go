@@ -123,7 +123,7 @@ func (d *decoder) addNames(table []field, path []string) {
 		return
 	}
 	for _, f := range table {
-		at := append(path[:len(path):len(path)], f.name)
+		at := append(slices.Clip(path), f.name)
 		switch {
 		case f.section != nil:
 			inner, _ := f.section()

@@ -1,5 +1,7 @@
 package policy
 
+import "slices"
+
 import "strings"
 
 // A Field describes a field of the policy file.
@@ -25,7 +27,7 @@ func Fields() []Field {
 func flattenFields(table []field, path []string) []Field {
 	var all []Field
 	for _, f := range table {
-		at := append(path[:len(path):len(path)], f.name)
+		at := append(slices.Clip(path), f.name)
 		switch {
 		case f.section != nil:
 			inner, _ := f.section()

@@ -300,7 +300,7 @@ func leafPaths(n *strict.Node, path []string) [][]string {
 	}
 	var all [][]string
 	for _, f := range n.Fields {
-		all = append(all, leafPaths(f.Value, append(path[:len(path):len(path)], f.Name))...)
+		all = append(all, leafPaths(f.Value, append(slices.Clip(path), f.Name))...)
 	}
 	return all
 }

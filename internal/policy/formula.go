@@ -19,7 +19,7 @@ const maxAlternatives = 256
 func allOf(all ...comparison) formula { return formula{all} }
 
 func compare(variable, test string, texts ...string) comparison {
-	return comparison{subject: subject{variable: variable}, test: test, texts: texts}
+	return comparison{variable: variable, test: test, texts: texts}
 }
 
 func (c comparison) not() comparison {

@@ -59,7 +59,7 @@ func TestRouteAgainstModel(t *testing.T) {
 			r := routes.Draw(t, "route")
 			var trial routeTable // filters out conflicting routes
 			clash := false
-			for _, have := range append(p.Routes[:len(p.Routes):len(p.Routes)], r) {
+			for _, have := range append(slices.Clip(p.Routes), r) {
 				clash = clash || trial.add(have) != nil
 			}
 			if !clash {

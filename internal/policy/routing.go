@@ -59,7 +59,7 @@ func (p *Policy) Routing(host, method string, u *url.URL, header map[string][]st
 	q := looseRequest{host: normalizeHost(host), method: strings.ToUpper(method), query: u.RawQuery, hasBody: hasBody}
 	if len(formMethods) == 0 && p.table.hasOneReading(q, u.Path, header) {
 		r := p.table.findClean(q.host, q.method, u.Path)
-		return Routing{Reading: Reading{Route: r, Path: u.Path}, Exact: r, IsUnrouted: r == nil}
+		return Routing{Route: r, Path: u.Path, Exact: r, IsUnrouted: r == nil}
 	}
 	return p.allReadings(q, u, header, formMethods)
 }

@@ -36,7 +36,7 @@ func TestGRPCDelay(t *testing.T) {
 				ctx, cancel = context.WithTimeout(ctx, c.deadline)
 			}
 			start := time.Now()
-			got, err := client.Check(ctx, &pb.CheckRequest{Key: "k", Limit: "1/s burst 6 queue 50", Cost: proto.Int64(c.cost)})
+			got, err := client.Check(ctx, &pb.CheckRequest{Key: "k", Limit: "1/s burst 6 queue 50", Cost: new(c.cost)})
 			cancel()
 			if took := time.Since(start); err != nil || !got.GetAllowed() || took != c.took || time.Duration(got.GetDelayNs()) != c.left {
 				t.Errorf("check %d: %v, %v after %v, want allowed after %v with %v left", i, got, err, took, c.took, c.left)

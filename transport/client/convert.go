@@ -21,7 +21,7 @@ func checkOf(r *bucket.Request) *pb.CheckRequest {
 		LimitSpec: &pb.LimitSpec{
 			Tokens: l.Tokens, PerNs: int64(l.Per), Burst: l.Burst, Queue: l.Queue, Window: windowOf(l.Window), Zone: l.Zone,
 		},
-		Cost:       proto.Int64(r.Cost),
+		Cost:       new(r.Cost),
 		Id:         r.ID,
 		Durability: durabilityOf(r.Durability),
 		OnLost:     onLostOf(r.OnLost),
@@ -32,7 +32,7 @@ func checkOf(r *bucket.Request) *pb.CheckRequest {
 		m.Limit, m.LimitSpec = l.String(), nil
 	}
 	if r.HasMaxDelay {
-		m.MaxDelayNs = proto.Int64(int64(r.MaxDelay))
+		m.MaxDelayNs = new(int64(r.MaxDelay))
 	}
 	return m
 }

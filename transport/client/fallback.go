@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"math/bits"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -94,8 +95,8 @@ func (a *fallback) decide(now time.Time, rs []bucket.Request, timedOut bool) (bu
 		}
 	}
 	if !all.Allowed() {
-		for i := len(before) - 1; i >= 0; i-- { // a key may occur twice
-			before[i].of.Bucket = before[i].was
+		for _, b := range slices.Backward(before) { // a key may occur twice
+			b.of.Bucket = b.was
 		}
 	}
 	return all, nil

@@ -48,9 +48,9 @@ func fullSnapshot() *metrics.Moment {
 		RLS:      &metrics.RLS{Counts: []figures.Hits{{Rule: "d\xff.user", Allowed: 1}}},
 		Requests: metrics.NewRequests(),
 		Shed:     shed.NewGate(shed.Config{}).Stats(),
-		Ports:    []metrics.Port{{Name: "api", ConnStats: shed.ConnStats{Open: 1}}},
+		Ports:    []metrics.Port{{Name: "api", Open: 1}},
 
-		Certificates: []metrics.Certificate{{Setting: "peer-cert", Lifetime: certs.Lifetime{File: "a\xff.crt", Ends: time.Now()}}},
+		Certificates: []metrics.Certificate{{Setting: "peer-cert", File: "a\xff.crt", Ends: time.Now()}},
 
 		Usage:      []figures.Usage{{Route: "chat", Model: "m", Tier: "free", ServiceTier: "flex", Kind: "reasoning", Amount: 7}},
 		Unreported: []figures.Unreported{{Route: "chat", Path: "/v1/jobs/*", Reason: "uncounted", Calls: 2}},

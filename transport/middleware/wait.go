@@ -24,7 +24,7 @@ type waiter struct {
 }
 
 func newWaiter(c Config) *waiter {
-	return &waiter{guard: guard{Config: c, limiter: adapt(c.Checker, c.Log)}, queues: limiter.NewLines(c.MaxWaiting)}
+	return &waiter{Config: c, limiter: adapt(c.Checker, c.Log), queues: limiter.NewLines(c.MaxWaiting)}
 }
 
 // wait blocks until all of the request's limits, one per Met, allow it. Requests with the same

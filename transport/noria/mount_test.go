@@ -59,7 +59,7 @@ func TestMount(t *testing.T) {
 	})
 	third := start(t, noria.Config{Name: "c", Join: []string{first.Addr()}})
 
-	for _, key := range strings.Fields("1 2 3 4 5 6 7 8 9") { // enough keys for each node to hold some
+	for key := range strings.FieldsSeq("1 2 3 4 5 6 7 8 9") { // enough keys for each node to hold some
 		sum := 0
 		for _, f := range []*noria.Fleet{first, second, third} {
 			if takeFromHolder(t, f, "quota 2", key).Allowed {

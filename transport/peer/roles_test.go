@@ -2,6 +2,7 @@ package peer_test
 
 import (
 	"context"
+	"maps"
 	"net"
 	"strings"
 	"sync"
@@ -32,9 +33,7 @@ func (m *mesh) all() map[[2]string]int {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	ways := map[[2]string]int{}
-	for way, n := range m.pairs {
-		ways[way] = n
-	}
+	maps.Copy(ways, m.pairs)
 	return ways
 }
 

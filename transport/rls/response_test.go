@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"encoding/json"
 	"io"
+	"maps"
 	"net/http"
 	"net/http/httptest"
 	"strings"
@@ -205,9 +206,7 @@ descriptors:
 			if i == 2 {
 				q.HitsAddend = 9
 			}
-			for name, v := range echoed {
-				more[name] = v
-			}
+			maps.Copy(more, echoed)
 			m := r.call(q)
 			if diff := cmp.Diff(more, m.GetDynamicMetadata().AsMap()); diff != "" ||
 				(m.GetOverallCode() == ratelimitpb.RateLimitResponse_OK) != (i < 2) {

@@ -10,7 +10,7 @@ func TestFullQueueAcceptsUrgentChanges(t *testing.T) {
 			t.Fatalf("take %d is accepted: %t", i, got)
 		}
 	}
-	if !q.add(&waiter{Change: Change{IsUrgent: true}}) {
+	if !q.add(&waiter{IsUrgent: true}) {
 		t.Error("an urgent change is rejected")
 	}
 }

@@ -55,7 +55,7 @@ func TestUndescribedCopyIsIgnored(t *testing.T) {
 
 func TestLargestOfferFitsMessage(t *testing.T) {
 	last := versionAt(maxTerm, copies.Final)
-	c := savedCopy{description: description{Last: last, Full: last, ServedUntil: math.MinInt64 / 2, IsMixed: true, IsFromDisk: true, WasFenced: true}}
+	c := savedCopy{Last: last, Full: last, ServedUntil: math.MinInt64 / 2, IsMixed: true, IsFromDisk: true, WasFenced: true}
 	msg := Message{Kind: Merge}
 	for range maxOffers {
 		msg.Parts = append(msg.Parts, newOffer(0, math.MaxUint16, &c))

@@ -256,7 +256,7 @@ func TestSenderKeepsStaleBucketsUntilLaterRelease(t *testing.T) {
 func TestOnlyItsHolderContinuesReplica(t *testing.T) {
 	holder, full := &member{id: "a", boot: 1}, versionAt(1, 9)
 	for from, want := range map[*member]bool{holder: true, {id: "a", boot: 2}: false, {id: "b", boot: 1}: false} {
-		r := localReplica{description: description{Last: full, Full: full}, from: holder}
+		r := localReplica{Last: full, Full: full, from: holder}
 		r.carryOver(from, &Parcel{Term: 2, baseSeq: full.Seq})
 		r.advance(from, versionAt(2, 20))
 		if isFull := r.FullSeq() > 0; isFull != want {

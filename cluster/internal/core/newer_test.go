@@ -121,7 +121,7 @@ func (w *waveCluster) charge(p int) {
 			if _, err := c.Store.Take(w.now, p, &r); err != nil {
 				w.t.Fatal(err)
 			}
-			request := &waveRequest{SyncChange: SyncChange{Partition: ring.Partition(p), Key: "k"}, holder: id}
+			request := &waveRequest{Partition: ring.Partition(p), Key: "k", holder: id}
 			request.Keeper(c)
 			request.next = w.now + bucket.Instant(time.Duration(w.rng.IntN(4))*w.delay) // behind other batches
 			w.waiting = append(w.waiting, request)

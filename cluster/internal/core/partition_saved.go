@@ -33,12 +33,12 @@ func (c savedCopy) mayComplete(d description, floor copyFloor) bool {
 // have changed later.
 func (c *savedCopy) loadSnapshot(term Term) {
 	term = max(term, c.Term(), 1)
-	*c = savedCopy{description: description{Last: versionAt(term, 0), Full: versionAt(term, copies.Final), IsFromDisk: true}}
+	*c = savedCopy{Last: versionAt(term, 0), Full: versionAt(term, copies.Final), IsFromDisk: true}
 }
 
 // loadCopy records a copy from the journal, which replaces the earlier ones. full is zero for a partial one.
 func (c *savedCopy) loadCopy(term Term, full version) {
-	*c = savedCopy{description: description{Last: versionAt(max(term, 1), 0), Full: full, IsFromDisk: true}, isJournaled: true}
+	*c = savedCopy{Last: versionAt(max(term, 1), 0), Full: full, IsFromDisk: true, isJournaled: true}
 }
 
 // loadChanges records changes that were journaled at then.

@@ -228,7 +228,7 @@ func TestJournalHasAllOfFullReplica(t *testing.T) {
 
 func TestSavedBucketsCompleteOnlyTheirSuccessors(t *testing.T) {
 	const term = 5
-	saved := savedCopy{isJournaled: true, description: description{Last: versionAt(term, 9), Full: versionAt(term, 1)}}
+	saved := savedCopy{isJournaled: true, Last: versionAt(term, 9), Full: versionAt(term, 1)}
 	for name, tt := range map[string]struct {
 		replica description
 		want    bool
@@ -357,7 +357,7 @@ func TestReportNamesNewestFullReplicaOfItsTerm(t *testing.T) {
 		"only changes of the next failover": {description{Last: versionAt(term+failoverStride, 3)}, 0},
 	} {
 		var q partition
-		*q.saved().edit() = savedCopy{isJournaled: true, description: description{Last: versionAt(term, 9), Full: versionAt(term, 1)}}
+		*q.saved().edit() = savedCopy{isJournaled: true, Last: versionAt(term, 9), Full: versionAt(term, 1)}
 		q.replica.edit().description = tt.replica
 		q.replica.edit().onHolderLost()
 		if got := q.report(); !got.hasCopy || got.fullSeq != tt.want {

@@ -99,7 +99,7 @@ func TestRivalChangesNeedLineage(t *testing.T) {
 			q.floor.edit().announce(versionAt(q.term, 1000), s.heir.members[s.holder.Self])
 			want = 0
 		}
-		change := store.Change{State: store.State{Key: "k", Limit: bucket.Limit{Burst: 10}, Debt: 9}}
+		change := store.Change{Key: "k", Limit: bucket.Limit{Burst: 10}, Debt: 9}
 		if isConfirmed := s.replicate(Parcel{Changes: []store.Change{change}}, 0); isConfirmed || s.debtIn(s.heir.Replicas) != want {
 			t.Errorf("released: %t; confirmed: %t, with %d tokens spent, want %d", isReleased, isConfirmed, s.debtIn(s.heir.Replicas), want)
 		}

@@ -96,7 +96,7 @@ func (s *scenarioCluster) do(command string, args []string) string {
 	for i, arg := range args {
 		id := ring.Member(arg)
 		if s.hosts[id] == nil {
-			s.hosts[id] = &scenarioHost{Member: Member{ID: id}}
+			s.hosts[id] = &scenarioHost{ID: id}
 		}
 		switch h := s.hosts[id]; command {
 		case "start":

@@ -119,7 +119,7 @@ func (s *sim) addReservedKey() {
 		{Burst: 12, Window: bucket.Concurrency},
 	}
 	k := &simReservedKey{
-		simKey: simKey{name: fmt.Sprint("booked ", len(s.reservations.keys)), limit: limits[len(s.reservations.keys)%len(limits)]},
+		name: fmt.Sprint("booked ", len(s.reservations.keys)), limit: limits[len(s.reservations.keys)%len(limits)],
 	}
 	k.part = ring.Partition(ring.Hash(k.name) % simPartitions)
 	s.reservations.keys = append(s.reservations.keys, k)

@@ -32,7 +32,7 @@ func (k *simReservedKey) maxUndercount() int64 {
 // The simulator tolerates exactly that amount.
 func TestUndercountAfterMerge(t *testing.T) {
 	quota, lost, other := bucket.Limit{Burst: 60}, &simReservation{id: "lost", cost: 3}, &simReservation{id: "other", cost: 2}
-	k := &simReservedKey{simKey: simKey{name: "k", limit: quota}, all: []*simReservation{lost, other}}
+	k := &simReservedKey{name: "k", limit: quota, all: []*simReservation{lost, other}}
 	isolated, next := simStore(), simStore()
 	for b, at := range map[*simReservation]*store.Store{lost: isolated, other: next} {
 		b.k, b.admitted = k, true

@@ -60,7 +60,7 @@ func TestRecognizeNeedsSameCopy(t *testing.T) {
 		{sender, unknown(4), unknown(4)},
 		{sender, description{Last: versionAt(5, copies.Final)}, description{Last: versionAt(5, copies.Final)}},
 	} {
-		got := wholeCopy{partitionCopy: partitionCopy{Description: c.sent}}
+		got := wholeCopy{Description: c.sent}
 		if q.recognize(c.from, &got); got.Description != c.want {
 			t.Errorf("%+v from member %d: got %+v, want %+v", c.sent, c.from.route, got.Description, c.want)
 		}

@@ -191,7 +191,7 @@ func FuzzReadMessage(f *testing.F) {
 		Key: "k", ID: "i", Limit: bucket.Limit{Burst: 5, Window: bucket.Concurrency}, Cost: 2, Round: 1, Left: time.Second,
 	}
 	f.Add((&Message{Kind: Replicate, Parts: []Parcel{{
-		Changes:  []store.Change{{State: store.State{Key: "k", Limit: slot.Limit}, Reserved: []store.Reserved{slot}}},
+		Changes:  []store.Change{{Key: "k", Limit: slot.Limit, Reserved: []store.Reserved{slot}}},
 		Reserved: []store.Reserved{slot},
 	}}}).Append(nil))
 	f.Fuzz(func(t *testing.T, b []byte) {

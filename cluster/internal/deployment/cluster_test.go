@@ -98,7 +98,7 @@ func (f *testCluster) launch() *pod {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	host := f.net.Host()
-	p := &pod{gossip: net.JoinHostPort(host, "7946"), ended: make(chan struct{}), meter: meter{since: time.Now()}}
+	p := &pod{gossip: net.JoinHostPort(host, "7946"), ended: make(chan struct{}), since: time.Now()}
 	p.name = fmt.Sprintf("api-%08x", uint32(f.started)*0x9e3779b1) // as with pods, the order of names is not the order of starts
 	sockets, err := f.net.Transport(p.gossip)
 	if err != nil {

@@ -45,7 +45,7 @@ func withNode(t *testing.T, text string, test func(*testing.T, *node)) {
 			t.Fatal(err)
 		}
 		directory.SetView(&peers.View{Members: []*peers.Member{
-			{Member: gossip.Member{ID: "a"}}, {Member: gossip.Member{ID: "b"}, Conn: silentPeer{}},
+			{ID: "a"}, {ID: "b", Conn: silentPeer{}},
 		}})
 		n := &node{t: t, began: time.Now(), limit: bucket.MustParseLimit(text), store: store, holder: "a"}
 		n.grants, n.refunds = New(Config{

@@ -136,11 +136,11 @@ func (m Member) check() error {
 }
 
 func splitLast(addr string) (host, port string, ok bool) {
-	at := strings.LastIndexByte(addr, ':')
-	if at < 0 {
+	before, after, ok := strings.CutLast(addr, ":")
+	if !ok {
 		return "", "", false
 	}
-	return addr[:at], addr[at+1:], true
+	return before, after, true
 }
 
 // Save atomically stores up to MaxMembers members, and times out after two seconds. It creates the

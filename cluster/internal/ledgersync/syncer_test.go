@@ -55,7 +55,7 @@ func newTestNodes() (a, b, c *testNode) {
 	for i, n := range nodes {
 		v, directory := new(peers.View), orPanic(peers.New(peers.Config{}))
 		for j, other := range nodes {
-			m := &peers.Member{Member: gossip.Member{ID: ids[j]}}
+			m := &peers.Member{ID: ids[j]}
 			if other != n {
 				m.Conn = directLink{from: n, to: other}
 			}
@@ -206,7 +206,7 @@ const (
 )
 
 func outcomeOf(member, state int) outcome {
-	o := outcome{member: &peers.Member{Member: gossip.Member{ID: ring.Member(fmt.Sprint(member))}}}
+	o := outcome{member: &peers.Member{ID: ring.Member(fmt.Sprint(member))}}
 	o.response.Flags = [copyStates]reconcile.Flags{
 		damagedCopy: reconcile.Damaged, completeCopy: reconcile.Complete, awaitingCopy: reconcile.Awaiting, unmergedCopy: reconcile.Complete,
 	}[state]

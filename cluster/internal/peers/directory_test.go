@@ -191,7 +191,7 @@ func TestClassifyResponses(t *testing.T) {
 func TestWhoCanTakeOver(t *testing.T) {
 	for _, role := range []string{"holder", "candidate", "gateway"} {
 		for _, stays := range []bool{false, true} {
-			b := gossip.Member{ID: "b", Gateway: role != "holder", Draining: !stays, ElectionState: gossip.ElectionState{Candidate: role == "candidate"}}
+			b := gossip.Member{ID: "b", Gateway: role != "holder", Draining: !stays, Candidate: role == "candidate"}
 			v := newTestDirectory(t).update("", gossip.Member{ID: "a"}, b)
 			if v.HasCandidate() != (stays && role == "candidate") || v.HasOtherHolder() != (stays && role != "gateway") {
 				t.Errorf("%s (stays: %v): HasCandidate %v, HasOtherHolder %v", role, stays, v.HasCandidate(), v.HasOtherHolder())

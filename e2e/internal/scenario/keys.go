@@ -104,7 +104,7 @@ func (k *keyHistory) findMarks() {
 		before := k.lastHeld(i)
 		isRepeated := p.ColdSince > before.At && before.Copies&p.Holders == 0 && p.Term != before.Term+1
 		if byLoss[p.Loss] == nil || isRepeated {
-			byLoss[p.Loss] = &mark{span: span{from: k.placements[max(i-1, 0)].At}, seenAt: p.At, before: before}
+			byLoss[p.Loss] = &mark{from: k.placements[max(i-1, 0)].At, seenAt: p.At, before: before}
 			k.marks = append(k.marks, byLoss[p.Loss])
 		}
 		byLoss[p.Loss].to = forever

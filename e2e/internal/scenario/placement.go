@@ -45,7 +45,7 @@ func (r *runner) sample() {
 	}
 	for i := range r.samples {
 		s := &r.samples[i]
-		*s = keySample{Placement: Placement{At: r.now()}, key: s.key, partition: s.partition}
+		*s = keySample{At: r.now(), key: s.key, partition: s.partition}
 	}
 	for _, p := range r.alive {
 		r.sampleHolder(p)

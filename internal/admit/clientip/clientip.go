@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"net/netip"
 	"net/textproto"
+	"slices"
 	"strings"
 
 	"github.com/noriahq/noria/bucket/keyparts"
@@ -104,8 +105,8 @@ func (p Proxies) resolve(peer netip.Addr, h http.Header) (netip.Addr, Fallback) 
 // lines. read returns the zero Addr for an entry without one.
 func (p Proxies) walkHops(peer netip.Addr, lines []string, read func(entry string) netip.Addr) (netip.Addr, Fallback) {
 	looked := 0
-	for i := len(lines) - 1; i >= 0; i-- {
-		for rest, more := lines[i], true; more; looked++ {
+	for _, line := range slices.Backward(lines) {
+		for rest, more := line, true; more; looked++ {
 			if isTrusted := p.Trusts(peer); !isTrusted && isInternal(peer) {
 				return peer, UntrustedHop
 			} else if !isTrusted || looked == maxHops {

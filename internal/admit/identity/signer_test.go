@@ -11,6 +11,7 @@ import (
 	"crypto/sha256"
 	"encoding/base64"
 	"encoding/json"
+	"maps"
 	"math/big"
 	"os"
 	"path/filepath"
@@ -38,9 +39,7 @@ func (s signer) token(claims, header object) string {
 	if s.kid != "" {
 		h["kid"] = s.kid
 	}
-	for name, v := range header {
-		h[name] = v
-	}
+	maps.Copy(h, header)
 	text := b64(asJSON(h)) + "." + b64(asJSON(claims))
 	return text + "." + b64(s.sign([]byte(text)))
 }

@@ -20,7 +20,7 @@ func (r *request) scheduledBy(limits ...Limit) *request {
 	call := schedule.Call{Name: limits[0].Name, Key: limits[0].Name, MaxWait: 10 * time.Second}
 	for _, l := range limits {
 		call.Demands = append(call.Demands, schedule.Demand{
-			Request: bucket.Request{Key: l.Request.Key}, Name: l.Name, Estimate: l.Unit == Tokens, Learn: true,
+			Key: l.Request.Key, Name: l.Name, Estimate: l.Unit == Tokens, Learn: true,
 		})
 	}
 	r.Ticket = &Ticket{Call: call, Schedulers: r.Schedulers}

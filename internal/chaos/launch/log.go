@@ -73,7 +73,7 @@ func (l *Log) wake() {
 func (l *Log) Lines() []string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.lines[:len(l.lines):len(l.lines)]
+	return slices.Clip(l.lines)
 }
 
 // String returns the lines that are kept.

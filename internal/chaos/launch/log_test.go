@@ -83,7 +83,7 @@ func TestCrashDetection(t *testing.T) {
 func TestLogIsBounded(t *testing.T) {
 	l := newLog(2)
 	_, _ = l.Write([]byte(`{"msg":"ready","node":"a","api":"x:1"}` + "\n" + `{"msg":"members changed","lost":["b"]}` + "\none\ntwo\n"))
-	if got, want := l.State(), (State{Addrs: Addrs{API: "x:1"}, Node: "a", Ready: true, Changes: 1}); got != want {
+	if got, want := l.State(), (State{API: "x:1", Node: "a", Ready: true, Changes: 1}); got != want {
 		t.Errorf("state is %+v, want %+v", got, want)
 	}
 	at := 0

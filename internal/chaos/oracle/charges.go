@@ -1,5 +1,7 @@
 package oracle
 
+import "slices"
+
 import "github.com/noriahq/noria/bucket"
 
 // Charges collects everything that the calls for one key may have taken from its bucket.
@@ -55,4 +57,4 @@ func (s *Charges) merge(old *Charge, again Charge) {
 }
 
 // All returns the charges so far. The caller may append to the result, but must not change it.
-func (s *Charges) All() []Charge { return s.all[:len(s.all):len(s.all)] }
+func (s *Charges) All() []Charge { return slices.Clip(s.all) }

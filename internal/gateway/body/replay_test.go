@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"math/rand/v2"
 	"net/http"
+	"slices"
 	"testing"
 	"testing/iotest"
 	"testing/synctest"
@@ -61,8 +62,8 @@ func TestReplayRepeatsBody(t *testing.T) {
 			t.Fatalf("%d bytes of memory are in use after %d were read", used, len(got[0]))
 		}
 		replay.Release()
-		for i := len(readers) - 1; i >= 0; i-- {
-			rest, err := io.ReadAll(readers[i])
+		for i, reader := range slices.Backward(readers) {
+			rest, err := io.ReadAll(reader)
 			if all := append(got[i], rest...); !bytes.HasPrefix(want, all) || err == nil != (len(all) == len(want)) ||
 				err != nil && (i == len(readers)-1 || !errors.Is(err, ErrNotReplayable)) {
 				t.Fatalf("attempt %d of %d reads %d of %d bytes, and then %v", i+1, len(readers), len(all), len(want), err)

@@ -38,14 +38,14 @@ type batchLine struct {
 // readBatch sums the requests in a form's files. Errors are *RequestError.
 func readBatch(s Style, role BatchRole, path string, parts *multipart.Reader, o Options) (Request, error) {
 	all := Request{
-		Call: Call{Endpoint: Generation, Background: true, Stated: true, CharsPerToken: o.CharsPerToken}, Batch: role,
+		Endpoint: Generation, Background: true, Stated: true, CharsPerToken: o.CharsPerToken, Batch: role,
 		path: path, cost: free,
 	}
 	for {
 		part, err := parts.NextPart()
 		switch {
 		case errors.Is(err, io.EOF) && role == UploadsPart && all.Prompt+all.MaxOutput == 0:
-			return Request{Call: Call{CharsPerToken: o.CharsPerToken}, path: path, cost: free}, nil // another kind of file
+			return Request{CharsPerToken: o.CharsPerToken, path: path, cost: free}, nil // another kind of file
 		case errors.Is(err, io.EOF):
 			return all, nil
 		case err != nil:

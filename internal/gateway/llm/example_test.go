@@ -33,7 +33,7 @@ data: {"choices":[],"usage":{"prompt_tokens":14,"completion_tokens":5}}
 data: [DONE]
 
 `
-	q := llm.Request{Call: llm.Call{Endpoint: llm.ChatCompletions, Stream: true, Prompt: 9, MaxOutput: 100, Stated: true}}
+	q := llm.Request{Endpoint: llm.ChatCompletions, Stream: true, Prompt: 9, MaxOutput: 100, Stated: true}
 	header := http.Header{"Content-Type": {"text/event-stream"}}
 	body := q.NewMeter(header, io.NopCloser(strings.NewReader(stream)), func(r llm.Result) {
 		u := r.Usage()

@@ -96,7 +96,7 @@ func (q *Request) Refused() *Request {
 // Watch returns the Request for a method other than POST, if it has no body or ChangesObject is true.
 // It starts no work, but its response may show stored objects' usage.
 func Watch(u *url.URL) Request {
-	return Request{Call: Call{Model: ModelOf(u)}, path: u.Path, isRead: true, cost: free}
+	return Request{Model: ModelOf(u), path: u.Path, isRead: true, cost: free}
 }
 
 // Inspect is like ReadCall, but also accepts forms, and returns an Edit to avoid copying the body.

@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"net/url"
 	"path"
+	"slices"
 	"strings"
 )
 
@@ -135,8 +136,8 @@ func modelValues(text, model string) (spans []modelSpan) {
 // the path is cleaned, as Inspect has read it.
 func RenameModel(u *url.URL, from, to string) {
 	spans := modelValues(u.RawQuery, from)
-	for i := len(spans) - 1; i >= 0; i-- {
-		u.RawQuery = u.RawQuery[:spans[i].begin] + url.QueryEscape(to) + u.RawQuery[spans[i].end:]
+	for _, span := range slices.Backward(spans) {
+		u.RawQuery = u.RawQuery[:span.begin] + url.QueryEscape(to) + u.RawQuery[span.end:]
 	}
 	clean := url.URL{Path: path.Clean(u.Path), RawPath: path.Clean(u.RawPath)}
 	renameInPath(u, from, to)

@@ -48,7 +48,7 @@ type requestParser struct {
 // newRequestParser requires defaults in o.
 func newRequestParser(e *endpoint, body []byte, o Options) *requestParser {
 	return &requestParser{
-		cursor: cursor{text: body}, options: o, endpoint: e, prompt: newPrompt(o),
+		text: body, options: o, endpoint: e, prompt: newPrompt(o),
 		call:   Call{Endpoint: e.kind, Stream: e.streams, Background: e.background, CharsPerToken: o.CharsPerToken},
 		output: unset, choices: unset, bestOf: unset, prompts: 1,
 	}

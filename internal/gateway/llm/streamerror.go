@@ -87,9 +87,9 @@ func (p *streamPosition) read(piece []byte) {
 			p.id = id[1:] + string(rest[:end])
 		}
 	}
-	if i := bytes.LastIndex(piece, []byte(number)); i >= 0 {
+	if _, after, ok := bytes.CutLast(piece, []byte(number)); ok {
 		n := 0
-		for _, b := range bytes.TrimLeft(piece[i+len(number):], " ") {
+		for _, b := range bytes.TrimLeft(after, " ") {
 			if b < '0' || b > '9' {
 				break
 			}

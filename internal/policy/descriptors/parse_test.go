@@ -53,7 +53,7 @@ descriptors:
 	entries := []Entry{{"user", "u"}, {"path", "/files/x"}}
 	got := rules.Domain("all").Match(entries)
 	want := &Rule{
-		Limit: Limit{Requests: 1000, Unit: Minute}, Name: "files", Replaces: []string{"paths", "users"}, Shadow: true, Quota: true,
+		Requests: 1000, Unit: Minute, Name: "files", Replaces: []string{"paths", "users"}, Shadow: true, Quota: true,
 		Metadata: map[string]any{"pool": "blue", "weight": 3.0, "spare": true, "none": nil, "tags": []any{"a", "01"}},
 		Bucket:   bucket.Limit{Tokens: 1000, Per: time.Minute, Burst: 1000},
 	}

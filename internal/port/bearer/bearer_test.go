@@ -108,7 +108,7 @@ func FuzzParse(f *testing.F) {
 	f.Fuzz(func(t *testing.T, b []byte) {
 		all, err := bearer.Parse(b)
 		if err != nil {
-			for _, word := range strings.Fields(string(b)) {
+			for word := range strings.FieldsSeq(string(b)) {
 				if len(word) >= bearer.MinToken && strings.Contains(err.Error(), word) {
 					t.Errorf("Parse leaks a token: %v", err)
 				}

@@ -151,7 +151,7 @@ func (ps *pauses) anyAvailability(c *call) availability {
 }
 
 func (ps *pauses) ofAllTenants(upstream, account string) availability {
-	return ps.availability(&call{}, &option{Upstream: Upstream{Name: upstream, Account: account}})
+	return ps.availability(&call{}, &option{Name: upstream, Account: account})
 }
 
 // ofAnyModel is ofAllTenants, but includes the outages of single models. It scans all pauses.

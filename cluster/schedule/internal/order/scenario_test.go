@@ -209,7 +209,7 @@ func (s *scenario) addLimit(c command) {
 	l, err := bucket.ParseLimit(strings.Join(c.args[1:], " "))
 	must(s.t, err)
 	d := Demand{
-		Request: bucket.Request{Key: c.args[0], Limit: l}, Name: c.args[0],
+		Key: c.args[0], Limit: l, Name: c.args[0],
 		Learn: c.text("learn") == "true", Estimate: c.text("counts") == "used", Initial: c.number("initial", 0),
 	}
 	if d.Estimate || l.Window == bucket.Concurrency {

@@ -69,8 +69,8 @@ func (b *tokens) take(now bucket.Instant, l bucket.Limit, cost int64) (d bucket.
 }
 
 func newJob(tenant, text string, cost int64) job {
-	d := Demand{Request: bucket.Request{Key: "k", Limit: bucket.MustParseLimit(text), Cost: cost}}
-	return job{Call: Call{ID: ID{Node: tenant}, Tenant: tenant, Demands: []Demand{d}, MaxWait: bucket.Never}, takes: 200 * ms}
+	d := Demand{Key: "k", Limit: bucket.MustParseLimit(text), Cost: cost}
+	return job{ID: ID{Node: tenant}, Tenant: tenant, Demands: []Demand{d}, MaxWait: bucket.Never, takes: 200 * ms}
 }
 
 // simulate runs f with several seeds, and checks that the Scheduler forgets everything afterward.

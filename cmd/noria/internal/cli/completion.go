@@ -25,8 +25,7 @@ func EnumValues(f *pflag.Flag) []string {
 	if !ok {
 		return nil
 	}
-	var e *enumError
-	if errors.As(v.validate("?"), &e) {
+	if e, ok := errors.AsType[*enumError](v.validate("?")); ok {
 		return e.words
 	}
 	return nil

@@ -94,8 +94,7 @@ func RedactedValue(f *pflag.Flag, text string) string {
 
 // UnwrapFlagError removes pflag's prefix from err.
 func UnwrapFlagError(err error) error {
-	var invalid *pflag.InvalidValueError
-	if errors.As(err, &invalid) {
+	if invalid, ok := errors.AsType[*pflag.InvalidValueError](err); ok {
 		return invalid.Unwrap()
 	}
 	return err

@@ -32,8 +32,7 @@ func checkRules(p *cli.Process, f settings.RLS, out *cli.Output) error {
 		data.Ignored = append(data.Ignored, f.Rel(path))
 	}
 	for _, why := range read.LeftOut() {
-		var foreign *descriptors.Error
-		if errors.As(why, &foreign) {
+		if foreign, ok := errors.AsType[*descriptors.Error](why); ok {
 			data.Ignored = append(data.Ignored, f.Rel(foreign.File))
 		}
 	}

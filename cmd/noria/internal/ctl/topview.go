@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"math"
+	"slices"
 	"strings"
 	"time"
 
@@ -296,8 +297,8 @@ func decisionSources(k cluster.HotKey) string {
 
 func (s *screen) events() []string {
 	lines := []string{s.color.Bold("EVENTS")}
-	for i := len(s.recent) - 1; i >= 0; i-- {
-		lines = append(lines, s.recent[i].At.In(s.zone).Format("15:04:05")+"  "+cli.Printable(s.recent[i].Text))
+	for _, v := range slices.Backward(s.recent) {
+		lines = append(lines, v.At.In(s.zone).Format("15:04:05")+"  "+cli.Printable(v.Text))
 	}
 	if len(lines) == 1 {
 		lines = append(lines, "nothing yet")

@@ -50,7 +50,7 @@ func topScreen(width, height int) *screen {
 	var events []console.Told
 	for i := range 30 {
 		events = append(events,
-			console.Told{Event: cluster.Event{At: time.Unix(int64(i), 0).In(time.UTC)}, Text: fmt.Sprintf("event %d", i)})
+			console.Told{At: time.Unix(int64(i), 0).In(time.UTC), Text: fmt.Sprintf("event %d", i)})
 	}
 	s.handle(streamMessage{event: "events", events: events})
 	return s
@@ -132,7 +132,7 @@ func TestTopDeduplicatesEvents(t *testing.T) {
 	before := len(s.recent)
 	s.Update(outage{errors.New("gone"), time.Unix(0, 0)})
 	s.handle(streamMessage{event: "events", events: append([]console.Told{}, s.recent...)})
-	s.handle(streamMessage{event: "events", events: []console.Told{{Event: cluster.Event{Node: "ams-1", Seq: 99}, Text: "new"}}})
+	s.handle(streamMessage{event: "events", events: []console.Told{{Node: "ams-1", Seq: 99, Text: "new"}}})
 	if len(s.recent) != before+1 {
 		t.Errorf("%d events are shown, want %d", len(s.recent), before+1)
 	}

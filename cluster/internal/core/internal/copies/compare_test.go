@@ -24,7 +24,7 @@ const (
 
 // replica has a full replica, or none if full is 0, and changes up to last.
 func replica(term, full, last uint64) testCopy {
-	c := testCopy{Description: description{Last: version{term, last}}}
+	c := testCopy{Last: version{term, last}}
 	if full > 0 {
 		c.Full = version{term, full}
 	}

@@ -24,7 +24,7 @@ type Stored[T Term] struct {
 
 // In returns partition p of store, which d describes.
 func In[T Term](store *store.Store, p int, d Description[T]) *Stored[T] {
-	s := &Stored[T]{Copy: Copy[T]{Description: d}, Store: store, Partition: p}
+	s := &Stored[T]{Description: d, Store: store, Partition: p}
 	s.Loss.Since, s.Loss.IsCold = store.Cold(p)
 	lost, _ := store.Unknown(p)
 	s.Loss.Version = Version[T]{T(lost.Term), lost.Round}

@@ -146,7 +146,7 @@ func (m *fenceModel) run(d time.Duration, onLapse func(*node)) {
 // join adds a holder that the subject cannot reach.
 func (m *fenceModel) join() *node {
 	m.joined++
-	n := &node{Peer: Peer{ID: ring.Member(fmt.Sprint("n", m.joined))}}
+	n := &node{ID: ring.Member(fmt.Sprint("n", m.joined))}
 	n.start(m.now)
 	n.table.Join(m.now)
 	m.nodes, m.deaf[n], m.mute[n], m.dropped[n] = append(m.nodes, n), true, true, true

@@ -51,7 +51,7 @@ type chaosCluster struct {
 func newChaosCluster(seed uint64) *chaosCluster {
 	s, first := &chaosCluster{rng: rand.New(rand.NewPCG(seed, 1)), now: 1}, &Set{Origin: 1}
 	for _, id := range []ring.Member{"a", "b", "c", "d", "e"} {
-		s.nodes, first = append(s.nodes, &node{Peer: Peer{ID: id}}), first.with(Voter{id, 2, true})
+		s.nodes, first = append(s.nodes, &node{ID: id}), first.with(Voter{id, 2, true})
 	}
 	for _, n := range s.nodes {
 		n.saved = record{set: first}.encode()

@@ -72,7 +72,7 @@ func (s *stoppingCluster) start(names []string) {
 	first := &Set{Origin: 1}
 	for _, name := range names {
 		id := ring.Member(name)
-		s.nodes, first = append(s.nodes, &node{Peer: Peer{ID: id}}), first.with(Voter{id, 2, true})
+		s.nodes, first = append(s.nodes, &node{ID: id}), first.with(Voter{id, 2, true})
 	}
 	for _, n := range s.nodes {
 		n.saved = record{set: first}.encode()
