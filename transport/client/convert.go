@@ -3,8 +3,6 @@ package client
 import (
 	"time"
 
-	"google.golang.org/protobuf/proto"
-
 	"github.com/noriahq/noria/bucket"
 	pb "github.com/noriahq/noria/transport/noriapb"
 )

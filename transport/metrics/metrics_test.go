@@ -22,7 +22,6 @@ import (
 	"github.com/noriahq/noria/cluster/schedule"
 	"github.com/noriahq/noria/internal/figures"
 	"github.com/noriahq/noria/internal/money"
-	"github.com/noriahq/noria/internal/port/certs"
 	"github.com/noriahq/noria/internal/port/shed"
 	"github.com/noriahq/noria/transport/metrics"
 	"github.com/noriahq/noria/transport/peer"
