@@ -154,8 +154,8 @@ func (b *Bucket) Owed(now Instant, p *Plan) int64 {
 // Full reports whether b has all its tokens at now. A full bucket is equivalent to a zero Bucket.
 func (b *Bucket) Full(now Instant, p *Plan) bool { return b.Owed(now, p) == 0 }
 
-// Give refunds the given units, at most b's debt, and returns how many it refunded.
-func (b *Bucket) Give(now Instant, p *Plan, units int64) (given int64) {
+// Credit refunds the given units, at most b's debt, and returns how many it refunded.
+func (b *Bucket) Credit(now Instant, p *Plan, units int64) (given int64) {
 	debt, at := p.kind.read(now, p, *b)
 	if units = min(units, debt); units > 0 {
 		b.debt, b.at = debt-units, at

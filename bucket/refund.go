@@ -32,7 +32,7 @@ func (b *Bucket) Receipt(p *Plan, cost int64) Receipt {
 // if the limit refills. An overestimate is safe. Receipts survive merge, but if now predates the
 // last time seen before it, refund may return one tick's refill too much.
 func (b *Bucket) refund(now Instant, p *Plan, r Receipt, since int64) (units int64) {
-	return b.Give(now, p, min(r.units, b.Slack(now, p, r, since)))
+	return b.Credit(now, p, min(r.units, b.Slack(now, p, r, since)))
 }
 
 // Slack returns the maximum refund for r in units, ignoring how many r took.

@@ -39,7 +39,7 @@ func (n *Node) Block(ctx context.Context, req bucket.Request, d time.Duration) (
 	if err := b.deliver(ctx); err != nil {
 		return err
 	}
-	n.holder.awaitInvalidation(ctx, n.holder.broadcastForget(b.Partition, req.Key, d))
+	n.holder.awaitInvalidation(ctx, n.holder.broadcastInvalidation(b.Partition, req.Key, d))
 	return nil
 }
 

@@ -123,7 +123,7 @@ type Config struct {
 	// transferred ones may then exceed it. Set it if MaxKeys is only an estimate of what fits.
 	KeepQuotas bool
 
-	// LimitKeys bounds this node's buckets per limit, as store.StoreConfig defines it; further
+	// LimitKeys bounds this node's buckets per limit, as store.Config defines it; further
 	// keys share one bucket. That caps what a client gains by inventing keys. It must cover all
 	// legitimate keys. Default: 0, meaning MaxKeys.
 	LimitKeys int

@@ -36,7 +36,7 @@ func TestMemoryMatchesCostModel(t *testing.T) {
 
 func filledStore(t *testing.T, keys int) *store.Store {
 	t.Helper()
-	s, err := store.NewStore(store.StoreConfig{Partitions: cost.Ring})
+	s, err := store.New(store.Config{Partitions: cost.Ring})
 	if err != nil {
 		t.Fatal(err)
 	}

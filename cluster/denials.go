@@ -28,7 +28,7 @@ func (h *holder) onCredit(now bucket.Instant, p ring.Partition, key string) (dro
 // key. The channel gets cap(dropped) values: one as each member confirms or is known to be
 // unreachable.
 func (h *holder) invalidateDenials(p ring.Partition, key string) (dropped <-chan struct{}) {
-	return h.broadcastForget(p, key, 0)
+	return h.broadcastInvalidation(p, key, 0)
 }
 
 // invalidateUnlessBlocked returns nil if a block outlasts the cached denials: they still apply, and
@@ -40,9 +40,9 @@ func (h *holder) invalidateUnlessBlocked(now bucket.Instant, p ring.Partition, k
 	return h.invalidateDenials(p, key)
 }
 
-// onForget handles an OpInvalidateDenials. It drops key's cached denial, records whether the key is
+// onInvalidateDenials handles an OpInvalidateDenials. It drops key's cached denial, records whether the key is
 // blocked, and if so drops its lease.
-func (h *holder) onForget(key string, blockFor time.Duration) {
+func (h *holder) onInvalidateDenials(key string, blockFor time.Duration) {
 	now := h.self.now()
 	h.denials.Invalidate(now, key)
 	if blockFor == 0 {
@@ -53,9 +53,9 @@ func (h *holder) onForget(key string, blockFor time.Duration) {
 	h.borrower.Recall(key)
 }
 
-// broadcastForget makes all nodes call onForget. See invalidateDenials.
-func (h *holder) broadcastForget(p ring.Partition, key string, blockFor time.Duration) (dropped <-chan struct{}) {
-	h.onForget(key, blockFor)
+// broadcastInvalidation makes all nodes call onInvalidateDenials. See invalidateDenials.
+func (h *holder) broadcastInvalidation(p ring.Partition, key string, blockFor time.Duration) (dropped <-chan struct{}) {
+	h.onInvalidateDenials(key, blockFor)
 	v := h.peers.View()
 	if v == nil {
 		return nil

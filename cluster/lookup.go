@@ -109,7 +109,7 @@ func (n *Node) Lookup(ctx context.Context, ask func(ring.Member) *Lookup) (_ []L
 	for i, m := range v.Members {
 		if l := ask(m.ID); l != nil {
 			crash.Go(n.guard.Context(ctx), &asks, func() {
-				all[i], all[i].Err = n.awaitFindings(ctx, m, lookupRequest{Lookup: l, Scan: rand.Uint64()})
+				all[i], all[i].Err = n.awaitLookupResult(ctx, m, lookupRequest{Lookup: l, Scan: rand.Uint64()})
 				all[i].Node = m.ID
 				for r := range all[i].Refusals {
 					all[i].Refusals[r].Node = m.ID
@@ -152,9 +152,9 @@ func (n *Node) Levels(ctx context.Context, keys []store.Match) (map[string]store
 	return levels, err
 }
 
-// awaitFindings polls m for the result of q, because a blocking request would delay heartbeats and
+// awaitLookupResult polls m for the result of q, because a blocking request would delay heartbeats and
 // replication.
-func (n *Node) awaitFindings(ctx context.Context, m *peers.Member, q lookupRequest) (LookupResult, error) {
+func (n *Node) awaitLookupResult(ctx context.Context, m *peers.Member, q lookupRequest) (LookupResult, error) {
 	end := n.self.now() + bucket.Instant(q.Lookup.scanTime())
 	var listed []ListedKey
 	for pause := pollMin; ; pause = min(2*pause, pollMax) {

@@ -160,7 +160,7 @@ func (m *membership) forgetMembers(ids []ring.Member) {
 // probeMissing returns the members that may be alive, or ErrAlive if one responds.
 func (m *membership) probeMissing(ctx context.Context, ids []ring.Member) (unsure []string, err error) {
 	seen := m.joiner.Known()
-	ctx, cancel := context.WithTimeout(ctx, greetWait)
+	ctx, cancel := context.WithTimeout(ctx, handshakeWait)
 	defer cancel()
 	errs := make([]error, len(ids))
 	var tasks sync.WaitGroup

@@ -54,9 +54,9 @@ func (n *Node) openPeers(params ring.Params) (err error) {
 func (n *Node) openCore(partitions int) error {
 	c := n.self.config
 	newStore := func(maxKeys, limitKeys int) (*store.Store, error) {
-		store, err := store.NewStore(store.StoreConfig{
+		store, err := store.New(store.Config{
 			Partitions: partitions, MaxKeys: maxKeys, LimitKeys: limitKeys, MaxReservations: c.MaxReservations, Epoch: n.self.base,
-			OnQuotaDropped: n.capacity.dropped.add, OnQuotaRefused: n.capacity.rejected.add, KeepQuotas: c.KeepQuotas,
+			OnQuotaDropped: n.capacity.dropped.add, OnQuotaRejected: n.capacity.rejected.add, KeepQuotas: c.KeepQuotas,
 		})
 		if err != nil {
 			return nil, fmt.Errorf("%w: %w", ErrConfig, err)

@@ -19,7 +19,7 @@ import (
 // Concurrency limits, whose slots need a Settlement.
 func (s *Store) Credit(now bucket.Instant, part int, r *bucket.Request) (given int64, d bucket.Decision, err error) {
 	err = s.adjust(now, part, r, func(number planNumber) (done bool, err error) {
-		given, done, err = s.tryGive(now, part, number, r, &d)
+		given, done, err = s.tryCredit(now, part, number, r, &d)
 		return done, err
 	})
 	return given, d, err
@@ -42,7 +42,7 @@ func (s *Store) adjust(now bucket.Instant, part int, r *bucket.Request, try func
 	return s.openWithRoom(now, number, r, func() (done bool, err error) { return try(number) })
 }
 
-func (s *Store) tryGive(now bucket.Instant, part int, number planNumber, r *bucket.Request, d *bucket.Decision) (given int64, done bool, err error) {
+func (s *Store) tryCredit(now bucket.Instant, part int, number planNumber, r *bucket.Request, d *bucket.Decision) (given int64, done bool, err error) {
 	sh, now, err := s.lockHeld(now, part)
 	if err != nil {
 		return 0, false, err
@@ -72,7 +72,7 @@ func (s *Store) tryGive(now bucket.Instant, part int, number planNumber, r *buck
 	if plan.Slides() {
 		s.extras.steps.lower(now, i, rec, func(log *steps.Log) { log.Give(units, r.Served) })
 	} else {
-		units = rec.bucket.Give(now, plan, units)
+		units = rec.bucket.Credit(now, plan, units)
 	}
 	if units > 0 {
 		if !plan.Refills() { // otherwise refresh records the lower debt

@@ -41,7 +41,7 @@ func TestGiveRefundsUpToBurst(t *testing.T) {
 		{"10/s burst 100 queue 50", 100, 20, 50, 0, 0}, // requests wait for their turn
 		{"7/3s burst 40", 20, 0, 7, 7, 27},
 	} {
-		s := storeOf(t, StoreConfig{Partitions: 4})
+		s := storeOf(t, Config{Partitions: 4})
 		r := bucket.Request{Key: "k", Limit: mustParse(t, c.limit), Cost: c.take}
 		if d, err := s.Take(now, 1, &r); err != nil || !d.Allowed {
 			t.Fatal(d, err)
@@ -65,7 +65,7 @@ func TestGiveRefundsUpToBurst(t *testing.T) {
 }
 
 func TestGiveIgnoresEndedWindow(t *testing.T) {
-	s := storeOf(t, StoreConfig{Partitions: 1})
+	s := storeOf(t, Config{Partitions: 1})
 	r := bucket.Request{Key: "k", Limit: mustParse(t, "window 10 per 1s"), Cost: 8}
 	if _, err := s.Take(0, 0, &r); err != nil {
 		t.Fatal(err)
@@ -77,7 +77,7 @@ func TestGiveIgnoresEndedWindow(t *testing.T) {
 
 func TestGiveIsIdempotentAcrossFailover(t *testing.T) {
 	for _, id := range []string{"order 7", fmt.Sprintf("%064d", 7)} {
-		s, replica := storeOf(t, StoreConfig{Partitions: 4}), storeOf(t, StoreConfig{Partitions: 4})
+		s, replica := storeOf(t, Config{Partitions: 4}), storeOf(t, Config{Partitions: 4})
 		s.Track(true)
 		r := bucket.Request{Key: "k", Limit: mustParse(t, "quota 100"), Cost: 30, ID: id}
 		for range 2 {
@@ -112,7 +112,7 @@ func TestGiveIsIdempotentAcrossFailover(t *testing.T) {
 }
 
 func TestGiveToFullBucketConsumesID(t *testing.T) {
-	s := storeOf(t, StoreConfig{Partitions: 1})
+	s := storeOf(t, Config{Partitions: 1})
 	r := bucket.Request{Key: "k", Limit: mustParse(t, "quota 10"), Cost: 3, ID: "x"}
 	give(t, s, 0, 0, r)
 	if _, err := s.Take(0, 0, &bucket.Request{Key: "k", Limit: r.Limit, Cost: 5}); err != nil {
@@ -124,7 +124,7 @@ func TestGiveToFullBucketConsumesID(t *testing.T) {
 }
 
 func TestGivenTokensAreNotRefundedTwice(t *testing.T) {
-	s := storeOf(t, StoreConfig{Partitions: 1})
+	s := storeOf(t, Config{Partitions: 1})
 	r := bucket.Request{Key: "k", Limit: mustParse(t, "quota 10"), Cost: 5}
 	holds, err := s.TakeAll(0, []Item{{Request: &r}}, true)
 	if err != nil {
@@ -138,7 +138,7 @@ func TestGivenTokensAreNotRefundedTwice(t *testing.T) {
 	if d, err := s.Take(0, 0, &bucket.Request{Key: "k", Limit: r.Limit}); err != nil || d.Remaining != 5 {
 		t.Errorf("after the refund of what was refunded: %+v, %v, want 5 left", d, err)
 	}
-	s = storeOf(t, StoreConfig{Partitions: 1})
+	s = storeOf(t, Config{Partitions: 1})
 	reserve(t, s, 0, r.Limit, 5, "x", time.Minute)
 	give(t, s, 0, 0, r)
 	if d, err := s.Take(0, 0, &r); err != nil || d.Remaining != 5 {
@@ -153,7 +153,7 @@ func TestGivenTokensAreNotRefundedTwice(t *testing.T) {
 }
 
 func TestGiveErrors(t *testing.T) {
-	s := storeOf(t, StoreConfig{Partitions: 2})
+	s := storeOf(t, Config{Partitions: 2})
 	l := mustParse(t, "10/s")
 	for name, c := range map[string]struct {
 		part int
@@ -225,7 +225,7 @@ func TestGiveNeverOveradmits(t *testing.T) {
 					if len(said) > 0 && p.rng.IntN(3) == 0 {
 						r = said[p.rng.IntN(len(said))]
 					} else {
-						p.ideal.Give(p.now, p.plan, p.plan.Units(r.Cost))
+						p.ideal.Credit(p.now, p.plan, p.plan.Units(r.Cost))
 						said = append(said, r)
 					}
 					if err := do(p.s, p.now, &r); err != nil {
@@ -268,7 +268,7 @@ func TestDrain(t *testing.T) {
 		{"10/s burst 10 queue 5", 8, 4, 4, 0, true, 0}, // two of them wait for their turn
 		{"10/s burst 10 queue 5", 8, 20, 2, 0, false, bucket.Never},
 	} {
-		s := storeOf(t, StoreConfig{Partitions: 4})
+		s := storeOf(t, Config{Partitions: 4})
 		r := bucket.Request{Key: "k", Limit: mustParse(t, c.limit), Cost: c.take}
 		if d, err := s.Take(now, 1, &r); err != nil || !d.Allowed {
 			t.Fatal(d, err)
@@ -285,14 +285,14 @@ func TestDrain(t *testing.T) {
 			t.Errorf("%s: %+v, %v afterwards, want %d left", c.limit, d, err, c.wantNow)
 		}
 	}
-	s := storeOf(t, StoreConfig{Partitions: 1})
+	s := storeOf(t, Config{Partitions: 1})
 	if _, _, err := s.Drain(now, 0, &bucket.Request{Key: "k", Limit: mustParse(t, "concurrency 5"), Cost: 1}); !errors.Is(err, bucket.ErrLimit) {
 		t.Errorf("slots: %v, want ErrLimit", err)
 	}
 }
 
 func TestDrainIsIdempotentByID(t *testing.T) {
-	s := storeOf(t, StoreConfig{Partitions: 1})
+	s := storeOf(t, Config{Partitions: 1})
 	r := bucket.Request{Key: "k", Limit: mustParse(t, "quota 10"), Cost: 4, ID: "x"}
 	for range 2 {
 		if _, d, err := s.Drain(0, 0, &r); err != nil || !d.Allowed || d.Remaining != 6 {

@@ -43,7 +43,7 @@ func (s *Store) DropAssumed(now bucket.Instant, part int) {
 		if plan.Slides() {
 			s.extras.steps.lower(now, i, r, func(log *steps.Log) { log.Give(excess, true) })
 		} else {
-			r.bucket.Give(now, plan, excess)
+			r.bucket.Credit(now, plan, excess)
 		}
 		assumed.set(i, r, implied)
 		s.refunds.recordLowered(i, r, excess)

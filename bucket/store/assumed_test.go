@@ -30,7 +30,7 @@ func TestAssumedSpendIsDropped(t *testing.T) {
 			return d
 		}
 		for _, isColdTarget := range []bool{false, true} {
-			lost, cold := storeOf(t, StoreConfig{}), storeOf(t, StoreConfig{})
+			lost, cold := storeOf(t, Config{}), storeOf(t, Config{})
 			take(lost, lostAt, c.before)
 			cold.SetCold(0, lostAt, true)
 			take(cold, now, c.during)
@@ -60,7 +60,7 @@ func TestAssumedSpendIsDropped(t *testing.T) {
 }
 
 func TestRealSpendIsNotAssumed(t *testing.T) {
-	s := storeOf(t, StoreConfig{})
+	s := storeOf(t, Config{})
 	s.SetCold(0, 0, true)
 	take := func(key string, start bucket.ColdStart) bool {
 		d, err := s.Take(1, 0, &bucket.Request{Key: key, Limit: bucket.Limit{Burst: 10}, Cost: 10, ColdStart: start})
@@ -79,7 +79,7 @@ func TestRealSpendIsNotAssumed(t *testing.T) {
 // Ancestors travel with their partition. A merge keeps the later round of each term, and Add the
 // newest terms.
 func TestAncestry(t *testing.T) {
-	a, b := storeOf(t, StoreConfig{}), storeOf(t, StoreConfig{})
+	a, b := storeOf(t, Config{}), storeOf(t, Config{})
 	add := func(s *Store, all ...Ancestor) {
 		for _, one := range all {
 			if err := AncestryOf(s, 0).Add(0, one); err != nil {
@@ -99,7 +99,7 @@ func TestAncestry(t *testing.T) {
 }
 
 func TestSweepFreesAssumedDebt(t *testing.T) {
-	s := storeOf(t, StoreConfig{Partitions: 1})
+	s := storeOf(t, Config{Partitions: 1})
 	s.SetCold(0, 0, true)
 	_, err := s.Take(0, 0, &bucket.Request{Key: "k", Limit: bucket.MustParseLimit("10/s"), Cost: 1, ColdStart: bucket.Empty})
 	if st, _ := s.State(0, 0, "k"); err != nil || st.Assumed == 0 {

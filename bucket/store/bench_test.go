@@ -40,7 +40,7 @@ func newWorkload(n, partitions int, l bucket.Limit) workload {
 }
 
 func filledStore(b *testing.B, q workload) *Store {
-	s := storeOf(b, StoreConfig{})
+	s := storeOf(b, Config{})
 	for i := range q.requests {
 		if _, err := s.Take(0, q.parts[i], &q.requests[i]); err != nil {
 			b.Fatal(err)
@@ -138,13 +138,13 @@ func BenchmarkMutexMap(b *testing.B) {
 
 func BenchmarkTakeNew(b *testing.B) {
 	q := newWorkload(1_000_000, 16384, bucket.Limit{Tokens: 1, Per: time.Hour, Burst: 10})
-	s := storeOf(b, StoreConfig{})
+	s := storeOf(b, Config{})
 	b.ReportAllocs()
 	i := 0
 	for b.Loop() {
 		if i == len(q.requests) {
 			b.StopTimer()
-			s, i = storeOf(b, StoreConfig{}), 0
+			s, i = storeOf(b, Config{}), 0
 			b.StartTimer()
 		}
 		if _, err := s.Take(1, q.parts[i], &q.requests[i]); err != nil {
@@ -230,7 +230,7 @@ func BenchmarkGrow(b *testing.B) {
 	q := newWorkload(shardKeys, 1, bucket.Limit{Tokens: 1, Per: time.Hour, Burst: 10})
 	least := time.Hour
 	for b.Loop() {
-		s, longest := storeOf(b, StoreConfig{Partitions: 1}), time.Duration(0)
+		s, longest := storeOf(b, Config{Partitions: 1}), time.Duration(0)
 		for i := range q.requests {
 			began := time.Now()
 			if _, err := s.Take(0, 0, &q.requests[i]); err != nil {

@@ -9,7 +9,7 @@ import (
 
 // Gateway records must not share a bucket, or each would read the sum of all.
 func TestBookkeepingIsNotShared(t *testing.T) {
-	s, err := NewStore(StoreConfig{Partitions: 1, LimitKeys: 2})
+	s, err := New(Config{Partitions: 1, LimitKeys: 2})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -22,7 +22,7 @@ func TestBookkeepingIsNotShared(t *testing.T) {
 }
 
 func TestBookkeepingIsNeverHot(t *testing.T) {
-	s := storeOf(t, StoreConfig{Partitions: 1})
+	s := storeOf(t, Config{Partitions: 1})
 	for range 2 * sampleEvery {
 		spendBudget(t, s, 0, &bucket.Request{Key: "noria/object/x", Limit: bucket.Limit{Burst: 1000}, Cost: 1})
 	}

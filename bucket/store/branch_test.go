@@ -20,7 +20,7 @@ type branchCopy struct {
 }
 
 func newBranchCopy(t *rapid.T) *branchCopy {
-	s, err := NewStore(StoreConfig{Partitions: 1})
+	s, err := New(Config{Partitions: 1})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -162,7 +162,7 @@ func TestCopyWithoutBranchIsNotAdded(t *testing.T) {
 
 // Gateway records encode names and times, so merges must not add them. Shares do not count against LimitKeys.
 func TestBranchesLeaveOtherRecordsAlone(t *testing.T) {
-	s, err := NewStore(StoreConfig{Partitions: 1, LimitKeys: 100})
+	s, err := New(Config{Partitions: 1, LimitKeys: 100})
 	if err != nil {
 		t.Fatal(err)
 	}

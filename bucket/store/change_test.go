@@ -19,7 +19,7 @@ func changedKeys(s *Store, most int) map[string]int {
 }
 
 func TestTrack(t *testing.T) {
-	s := storeOf(t, StoreConfig{Partitions: 1})
+	s := storeOf(t, Config{Partitions: 1})
 	l := bucket.Limit{Burst: 2}
 	take := func(key string, cost int64, d bucket.Durability) {
 		t.Helper()
@@ -73,7 +73,7 @@ func TestTrack(t *testing.T) {
 
 func TestChangesStarvesNoBucket(t *testing.T) {
 	const parts, keys, most = 4, 40, 7
-	s := storeOf(t, StoreConfig{Partitions: parts})
+	s := storeOf(t, Config{Partitions: parts})
 	s.Track(true)
 	name := func(i int) string { return fmt.Sprint("key ", i) }
 	change := func() {
@@ -104,7 +104,7 @@ func TestChangesStarvesNoBucket(t *testing.T) {
 
 func TestChangesMissesNoConcurrentChange(t *testing.T) {
 	const parts, keys = 64, 2000
-	s := storeOf(t, StoreConfig{Partitions: parts})
+	s := storeOf(t, Config{Partitions: parts})
 	s.Track(true)
 	for i := range keys {
 		key, charged := fmt.Sprint("key ", i), make(chan error, 1)
@@ -124,7 +124,7 @@ func TestChangesMissesNoConcurrentChange(t *testing.T) {
 }
 
 func TestChangesReturnsCurrentStateOnce(t *testing.T) {
-	s := storeOf(t, StoreConfig{Partitions: 3})
+	s := storeOf(t, Config{Partitions: 3})
 	s.Track(true)
 	l := bucket.Limit{Tokens: 1, Per: time.Second, Burst: 10}
 	for range 5 {
@@ -163,7 +163,7 @@ func TestChangesReturnsCurrentStateOnce(t *testing.T) {
 }
 
 func TestChangeListIsBounded(t *testing.T) {
-	s := storeOf(t, StoreConfig{Partitions: 1, MaxKeys: 100})
+	s := storeOf(t, Config{Partitions: 1, MaxKeys: 100})
 	s.Track(true)
 	for i := range 20_000 {
 		r := &bucket.Request{Key: fmt.Sprint("key ", i), Limit: bucket.Limit{Burst: 10}, Cost: 1}
@@ -242,7 +242,7 @@ func BenchmarkChanges(b *testing.B) {
 
 // Replication sleeps until it is woken, so a missed call would delay a change beyond its 20 ms.
 func TestOnChangeWakesOncePerPass(t *testing.T) {
-	s := storeOf(t, StoreConfig{Partitions: 1})
+	s := storeOf(t, Config{Partitions: 1})
 	wakes := 0
 	s.OnChange(func() { wakes++ })
 	s.Track(true)

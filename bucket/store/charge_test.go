@@ -9,7 +9,7 @@ import (
 )
 
 func TestStoreCharge(t *testing.T) {
-	s := storeOf(t, StoreConfig{Partitions: 2, MaxKeys: 1})
+	s := storeOf(t, Config{Partitions: 2, MaxKeys: 1})
 	s.Freeze(1)
 	l := bucket.Limit{Tokens: 1, Per: time.Second, Burst: 10}
 	r := bucket.Request{Key: "k", Limit: l, Cost: 25}
@@ -55,7 +55,7 @@ func TestChargeReserved(t *testing.T) {
 	r := &bucket.Request{Key: "k", Limit: quota, Cost: 40, ID: "x", Reserve: time.Minute}
 	early := Attempt{1, 1}
 	for _, taken := range []bool{false, true} {
-		s := storeOf(t, StoreConfig{Partitions: 1, idAge: time.Hour})
+		s := storeOf(t, Config{Partitions: 1, idAge: time.Hour})
 		if taken { // the holder was only slow
 			if _, err := s.TakeFor(0, []Item{{Request: r}}, early); err != nil {
 				t.Fatal(err)
@@ -109,7 +109,7 @@ func TestOverdraw(t *testing.T) {
 		{"window 10 per 1m", []int64{25}, time.Minute}, // a new window starts without debt
 		{"quota 10", []int64{10}, bucket.Never},
 	} {
-		s, l := storeOf(t, StoreConfig{Partitions: 1}), mustParse(t, tt.limit)
+		s, l := storeOf(t, Config{Partitions: 1}), mustParse(t, tt.limit)
 		for _, cost := range tt.costs {
 			overdraw(t, s, 0, l, cost, "")
 		}
@@ -122,7 +122,7 @@ func TestOverdraw(t *testing.T) {
 
 // Served costs add up to MaxOverdraft bursts, and others only to one burst.
 func TestOverdrawServed(t *testing.T) {
-	s, l := storeOf(t, StoreConfig{Partitions: 1}), mustParse(t, "10/s burst 10")
+	s, l := storeOf(t, Config{Partitions: 1}), mustParse(t, "10/s burst 10")
 	for _, step := range []struct {
 		served bool
 		cost   int64
@@ -150,14 +150,14 @@ func TestOverdrawServed(t *testing.T) {
 
 func TestOverdrawIsIdempotentByID(t *testing.T) {
 	l := bucket.Limit{Burst: 100}
-	s := storeOf(t, StoreConfig{Partitions: 1})
+	s := storeOf(t, Config{Partitions: 1})
 	for range 3 {
 		overdraw(t, s, 0, l, 30, "a")
 	}
 	if got := level(t, s, 0, l); got != 70 {
 		t.Errorf("%d are left, want 70", got)
 	}
-	other := storeOf(t, StoreConfig{Partitions: 1})
+	other := storeOf(t, Config{Partitions: 1})
 	if err := other.ImportIDs(0, 0, s.ExportIDs(0, 0)); err != nil {
 		t.Fatal(err)
 	}
@@ -176,7 +176,7 @@ func TestOverdrawIsIdempotentByID(t *testing.T) {
 
 func TestOverdrawSurvivesRefundOfSameID(t *testing.T) {
 	for name, after := range map[string]bool{"refund before": false, "refund after": true} {
-		s, l := storeOf(t, StoreConfig{Partitions: 1}), bucket.Limit{Burst: 100}
+		s, l := storeOf(t, Config{Partitions: 1}), bucket.Limit{Burst: 100}
 		holds, err := s.TakeFor(0, []Item{{Request: &bucket.Request{Key: "k", Limit: l, Cost: 30, ID: "a"}}}, Attempt{1, 1})
 		if err != nil {
 			t.Fatal(err)
@@ -195,7 +195,7 @@ func TestOverdrawSurvivesRefundOfSameID(t *testing.T) {
 }
 
 func TestOverdrawErrors(t *testing.T) {
-	s := storeOf(t, StoreConfig{Partitions: 2})
+	s := storeOf(t, Config{Partitions: 2})
 	s.Freeze(1)
 	l := bucket.Limit{Burst: 10}
 	for want, r := range map[error]bucket.Request{

@@ -52,7 +52,7 @@ func TestClosingLastsOnePeriod(t *testing.T) {
 			spendBudget(t, s, endOfDayOne, &bucket.Request{Key: "k", Limit: bucket.Limit{Window: bucket.Day, Burst: 1}, Cost: 1})
 		},
 	} {
-		s := storeOf(t, StoreConfig{Partitions: 1, MaxKeys: 1})
+		s := storeOf(t, Config{Partitions: 1, MaxKeys: 1})
 		spendBudget(t, s, 0, dailyBudget(70))
 		touch(s)
 		start := time.Unix(0, 0).UTC()
@@ -71,7 +71,7 @@ func TestClosingLastsOnePeriod(t *testing.T) {
 func TestMergedRefundLowersClosedPeriod(t *testing.T) {
 	for _, settledAt := range []bucket.Instant{endOfDayOne - second, endOfDayOne} {
 		for isSettled := range 2 { // which of the two copies imports
-			copies := []*Store{storeOf(t, StoreConfig{Partitions: 1}), storeOf(t, StoreConfig{Partitions: 1})}
+			copies := []*Store{storeOf(t, Config{Partitions: 1}), storeOf(t, Config{Partitions: 1})}
 			r := dailyBudget(70)
 			r.ID, r.Reserve = "r", time.Hour
 			for _, s := range copies {
@@ -88,7 +88,7 @@ func TestMergedRefundLowersClosedPeriod(t *testing.T) {
 
 // The closing record's own settlement suffices if the other copy has reserved the ID again.
 func TestMergedRefundLowersClosedPeriodAfterIDReuse(t *testing.T) {
-	open, settled := storeOf(t, StoreConfig{Partitions: 1}), storeOf(t, StoreConfig{Partitions: 1})
+	open, settled := storeOf(t, Config{Partitions: 1}), storeOf(t, Config{Partitions: 1})
 	r := dailyBudget(70)
 	r.ID, r.Reserve = "r", time.Hour
 	spendBudget(t, open, endOfDayOne-second, r)
@@ -103,7 +103,7 @@ func TestMergedRefundLowersClosedPeriodAfterIDReuse(t *testing.T) {
 }
 
 func TestOnlyCalendarBudgetsAreClosed(t *testing.T) {
-	s := storeOf(t, StoreConfig{Partitions: 1})
+	s := storeOf(t, Config{Partitions: 1})
 	for key, l := range map[string]string{
 		"4:team3:red": "quota 9 per day", "4$team1:a": "window 9 per 24h", "4$team1:b": "9/s",
 		"4$team" + strings.Repeat("x", 489): "quota 9 per day",
@@ -118,7 +118,7 @@ func TestOnlyCalendarBudgetsAreClosed(t *testing.T) {
 
 // A key that an override has moved to another period is listed once, with its month.
 func TestFormerBudgetIsClosed(t *testing.T) {
-	s, month := storeOf(t, StoreConfig{Partitions: 1}), mustParse(t, "quota 100 per month")
+	s, month := storeOf(t, Config{Partitions: 1}), mustParse(t, "quota 100 per month")
 	spendBudget(t, s, 0, &bucket.Request{Key: budgetKey, Limit: month, Cost: 70})
 	spendBudget(t, s, 29*endOfDayOne, dailyBudget(1))
 	spendBudget(t, s, 30*endOfDayOne, dailyBudget(2))
@@ -128,7 +128,7 @@ func TestFormerBudgetIsClosed(t *testing.T) {
 }
 
 func TestClockStepClosesPeriod(t *testing.T) {
-	s := storeOf(t, StoreConfig{Partitions: 1})
+	s := storeOf(t, Config{Partitions: 1})
 	spendBudget(t, s, 0, dailyBudget(70))
 	s.SetEpoch(time.Unix(0, 0).Add(day))
 	spendBudget(t, s, 1, dailyBudget(1))
@@ -139,7 +139,7 @@ func TestClockStepClosesPeriod(t *testing.T) {
 
 func TestResentOldReservationKeepsNewerRefunds(t *testing.T) {
 	for _, key := range []string{budgetKey, "tokens"} {
-		s, r := storeOf(t, StoreConfig{Partitions: 1}), dailyBudget(100)
+		s, r := storeOf(t, Config{Partitions: 1}), dailyBudget(100)
 		r.Key, r.ID, r.Reserve = key, "old", time.Hour
 		spendBudget(t, s, endOfDayOne-1, r)
 		r.ID = "new"
@@ -161,7 +161,7 @@ func TestClosingMatchesBill(t *testing.T) {
 				rt.Fatal(err)
 			}
 		}
-		config := StoreConfig{Partitions: 1, Epoch: time.Date(2027, 1, 1, 0, 0, 0, 0, time.UTC)}
+		config := Config{Partitions: 1, Epoch: time.Date(2027, 1, 1, 0, 0, 0, 0, time.UTC)}
 		s, replica := storeOf(t, config), storeOf(t, config)
 		s.Track(true)
 		now, skew := endOfDayOne-3*second, bucket.Instant(rapid.IntRange(-2, 2).Draw(rt, "skew"))*second

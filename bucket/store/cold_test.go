@@ -34,7 +34,7 @@ func TestColdStart(t *testing.T) {
 		{"the next window", bucket.Limit{Burst: 5, Window: bucket.Fixed, Per: time.Minute}, hour, hour + bucket.Instant(time.Minute), 5},
 	} {
 		t.Run(c.name, func(t *testing.T) {
-			s := storeOf(t, StoreConfig{Partitions: 2})
+			s := storeOf(t, Config{Partitions: 2})
 			s.SetCold(0, c.since, true)
 			remaining := func(part int, key string, start bucket.ColdStart) int64 {
 				t.Helper()
@@ -62,7 +62,7 @@ func TestColdStart(t *testing.T) {
 }
 
 func TestResetOfColdKeySurvivesSweepAndHandoff(t *testing.T) {
-	s := storeOf(t, StoreConfig{Partitions: 1})
+	s := storeOf(t, Config{Partitions: 1})
 	s.SetCold(0, 0, true)
 	r := &bucket.Request{Key: "k", Limit: bucket.Limit{Burst: 5}, Cost: 1, ColdStart: bucket.Empty}
 	left := func(when string, cost, want int64) {

@@ -13,7 +13,7 @@ import (
 )
 
 func TestTakeAllIsAtomic(t *testing.T) {
-	s := storeOf(t, StoreConfig{Partitions: 4})
+	s := storeOf(t, Config{Partitions: 4})
 	const quota, takers = 3000, 4
 	keys := []string{"a", "b", "c", "d"}
 	takeAll := func(order []int, cost int64) ([]Item, error) {
@@ -64,7 +64,7 @@ func TestTakeAllIsAtomic(t *testing.T) {
 
 // The jobs race checks against refunds, replication and handoffs.
 func TestConcurrentCallsKeepInvariants(t *testing.T) {
-	s := storeOf(t, StoreConfig{Partitions: 8, MaxKeys: 300, maxIDs: 50, idAge: time.Microsecond})
+	s := storeOf(t, Config{Partitions: 8, MaxKeys: 300, maxIDs: 50, idAge: time.Microsecond})
 	base := time.Now()
 	clock := func() bucket.Instant { return bucket.Instant(time.Since(base)) }
 	limits := []bucket.Limit{
@@ -141,7 +141,7 @@ func TestConcurrentCallsKeepInvariants(t *testing.T) {
 }
 
 func TestHotKeyAdmitsExactlyTheLimit(t *testing.T) {
-	s := storeOf(t, StoreConfig{})
+	s := storeOf(t, Config{})
 	l := bucket.Limit{Tokens: 1, Per: time.Hour, Burst: 5000}
 	var admitted atomic.Int64
 	var wg sync.WaitGroup

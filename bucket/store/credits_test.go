@@ -116,7 +116,7 @@ func TestRefundsMatchIdealBucket(t *testing.T) {
 		if rapid.Bool().Draw(rt, "has a queue") {
 			l.Burst, l.Queue = 20, 100
 		}
-		h := refundHistory{t: rt, limit: l, store: storeOf(t, StoreConfig{Partitions: 1}), spare: storeOf(t, StoreConfig{Partitions: 1})}
+		h := refundHistory{t: rt, limit: l, store: storeOf(t, Config{Partitions: 1}), spare: storeOf(t, Config{Partitions: 1})}
 		h.spare.Freeze(0)
 		for n := range rapid.IntRange(1, 60).Draw(rt, "steps") {
 			h.step(t, n)
@@ -130,7 +130,7 @@ func TestRefundsMatchIdealBucket(t *testing.T) {
 			for _, e := range h.all {
 				if e.Key == key {
 					ideal.Charge(e.at, plan, e.Cost)
-					ideal.Give(e.at, plan, plan.Units(max(-e.Cost, 0)))
+					ideal.Credit(e.at, plan, plan.Units(max(-e.Cost, 0)))
 				}
 			}
 			got, want := h.store.timeToFull(h.now, key, l), ideal.Take(h.now, plan, 0).ResetAfter
@@ -144,7 +144,7 @@ func TestRefundsMatchIdealBucket(t *testing.T) {
 // Other requests use the refill for 2 s, so the charge is still owed. They need no memory.
 func TestRefundIsExactAfterManyTakes(t *testing.T) {
 	const takes = 100_000
-	h, l := refundFixture{t, storeOf(t, StoreConfig{Partitions: 1})}, bucket.Limit{Tokens: takes / 2, Per: time.Second, Burst: 1000}
+	h, l := refundFixture{t, storeOf(t, Config{Partitions: 1})}, bucket.Limit{Tokens: takes / 2, Per: time.Second, Burst: 1000}
 	holds, now, r := h.take(0, l, 500), time.Duration(0), &bucket.Request{Key: "k", Limit: l, Cost: 1}
 	allocs := testing.AllocsPerRun(1, func() { // runs twice
 		for range takes / 2 {
@@ -164,7 +164,7 @@ func TestRefundIsExactAfterManyTakes(t *testing.T) {
 // A key that always has charges needs memory only for those that are still refundable.
 func TestHotKeyDropsExpiredCharges(t *testing.T) {
 	const every = 10 * time.Millisecond
-	s, r := storeOf(t, StoreConfig{Partitions: 1}), &bucket.Request{Key: "k", Limit: bucket.Limit{Tokens: 1, Per: time.Second, Burst: 1e6}, Cost: 1}
+	s, r := storeOf(t, Config{Partitions: 1}), &bucket.Request{Key: "k", Limit: bucket.Limit{Tokens: 1, Per: time.Second, Burst: 1e6}, Cost: 1}
 	for i := range 20_000 {
 		now := bucket.Instant(i) * bucket.Instant(every)
 		holds, err := s.TakeFor(now, []Item{{Request: r}}, Attempt{1, uint64(i + 1)})
@@ -185,7 +185,7 @@ func TestHotKeyDropsExpiredCharges(t *testing.T) {
 func TestOtherKeysDoNotEnlargeRefund(t *testing.T) {
 	l, large := bucket.Limit{Tokens: 1, Per: time.Second, Burst: 10}, bucket.Limit{Tokens: 1, Per: time.Second, Burst: 10_000}
 	for _, others := range []int{1, 1000} {
-		h := refundFixture{t, storeOf(t, StoreConfig{Partitions: 1})}
+		h := refundFixture{t, storeOf(t, Config{Partitions: 1})}
 		holds := h.take(0, l, 5)
 		for range others {
 			if d, err := h.s.Take(0, 0, &bucket.Request{Key: "other", Limit: large, Cost: 2}); err != nil || !d.Allowed {
@@ -200,7 +200,7 @@ func TestOtherKeysDoNotEnlargeRefund(t *testing.T) {
 
 // The first refund lowers the debt under the second charge, which refill then starts to replace.
 func TestRefundCountsRefundOfEarlierCharge(t *testing.T) {
-	h := refundFixture{t, storeOf(t, StoreConfig{Partitions: 1})}
+	h := refundFixture{t, storeOf(t, Config{Partitions: 1})}
 	l := bucket.Limit{Tokens: 1, Per: time.Second, Burst: 100}
 	first, second := h.take(0, l, 10), h.take(0, l, 10)
 	h.s.Refund(0, first)
@@ -217,7 +217,7 @@ func TestRefundCountsRefundOfEarlierCharge(t *testing.T) {
 // charge, refill had replaced half of the second one.
 func TestReplicaCountsHiddenRefund(t *testing.T) {
 	l := bucket.Limit{Tokens: 1, Per: time.Second, Burst: 100}
-	holder, replica := storeOf(t, StoreConfig{Partitions: 1}), refundFixture{t, storeOf(t, StoreConfig{Partitions: 1})}
+	holder, replica := storeOf(t, Config{Partitions: 1}), refundFixture{t, storeOf(t, Config{Partitions: 1})}
 	r := &bucket.Request{Key: "k", Limit: l, Cost: 10, Durability: bucket.Sync}
 	now := bucket.Instant(0)
 	must := func(err error) {
@@ -248,7 +248,7 @@ func TestReplicaCountsHiddenRefund(t *testing.T) {
 
 // The bucket was full and swept, and its key has had a quota since.
 func TestNoRefundAfterSweepAndLimitChange(t *testing.T) {
-	h, l := refundFixture{t, storeOf(t, StoreConfig{Partitions: 1})}, bucket.Limit{Tokens: 1, Per: time.Second, Burst: 10}
+	h, l := refundFixture{t, storeOf(t, Config{Partitions: 1})}, bucket.Limit{Tokens: 1, Per: time.Second, Burst: 10}
 	holds, now := h.take(0, l, 5), 6*time.Second
 	h.s.Sweep(bucket.Instant(now), 1)
 	h.take(now, bucket.Limit{Burst: 10}, 1)
@@ -262,7 +262,7 @@ func TestNoRefundAfterSweepAndLimitChange(t *testing.T) {
 
 // Charges that both copies of a rate have are refunded in full after a merge, and leave nothing behind.
 func TestRateRefundsAfterMerge(t *testing.T) {
-	h, other := refundFixture{t, storeOf(t, StoreConfig{Partitions: 1})}, storeOf(t, StoreConfig{Partitions: 1})
+	h, other := refundFixture{t, storeOf(t, Config{Partitions: 1})}, storeOf(t, Config{Partitions: 1})
 	l := bucket.Limit{Tokens: 1, Per: time.Second, Burst: 100}
 	first, second := h.take(0, l, 10), h.take(0, l, 20)
 	for _, stores := range [][2]*Store{{h.s, other}, {other, h.s}} {

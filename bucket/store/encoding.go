@@ -240,11 +240,11 @@ func decodeMetadata(states ...State) (m metadata) {
 
 // Request IDs. They must be UTF-8, so their markers are control characters.
 const (
-	giveMark       = "\x00"
-	hashedGiveMark = "\x00#"
-	holdMark       = "\x00="
-	costMark       = "\x01"
-	syncKeyID      = "\x02" // if Refunded, it lists a sync key: see Store.FreezeChanged
+	creditMark       = "\x00"
+	hashedCreditMark = "\x00#"
+	holdMark         = "\x00="
+	costMark         = "\x01"
+	syncKeyID        = "\x02" // if Refunded, it lists a sync key: see Store.FreezeChanged
 )
 
 // CreditID returns the ID that deduplicates a Credit with id, distinct from that of a Take.
@@ -253,10 +253,10 @@ func CreditID(id string) string {
 	case id == "":
 		return ""
 	case len(id) < bucket.MaxID:
-		return giveMark + id
+		return creditMark + id
 	}
 	sum := sha256.Sum256([]byte(id))
-	return hashedGiveMark + base64.RawURLEncoding.EncodeToString(sum[:])
+	return hashedCreditMark + base64.RawURLEncoding.EncodeToString(sum[:])
 }
 
 // NewCostID returns an ID for reporting an incurred cost, which a node retries until a holder

@@ -25,7 +25,7 @@ func noErrors(t *testing.T, errs ...error) {
 func storeWithAllKinds(t *testing.T) *Store {
 	t.Helper()
 	const now = endOfDayOne
-	s, quota := storeOf(t, StoreConfig{Partitions: 1}), bucket.Limit{Burst: 100}
+	s, quota := storeOf(t, Config{Partitions: 1}), bucket.Limit{Burst: 100}
 	s.Track(true)
 	spendBudget(t, s, 0, dailyBudget(70))
 	spendBudget(t, s, now, &bucket.Request{Key: "noria/object/x", Limit: quota, Cost: 5})

@@ -11,7 +11,7 @@ import (
 
 func TestEvictsTheFullest(t *testing.T) {
 	const most = 50
-	s := storeOf(t, StoreConfig{Partitions: 4, MaxKeys: most})
+	s := storeOf(t, Config{Partitions: 4, MaxKeys: most})
 	l := bucket.Limit{Tokens: 1, Per: time.Hour, Burst: 1000}
 	name := func(i int) string { return fmt.Sprint("key ", i) }
 	take := func(i int, cost int64) {
@@ -47,7 +47,7 @@ func TestEvictsTheFullest(t *testing.T) {
 }
 
 func TestFullBucketsAreSweptBeforeEviction(t *testing.T) {
-	s := storeOf(t, StoreConfig{Partitions: 2, MaxKeys: 10})
+	s := storeOf(t, Config{Partitions: 2, MaxKeys: 10})
 	l := bucket.Limit{Tokens: 1, Per: time.Second, Burst: 10}
 	for i := range 1000 {
 		now := bucket.Instant(i) * bucket.Instant(time.Second)
@@ -64,7 +64,7 @@ func TestFullBucketsAreSweptBeforeEviction(t *testing.T) {
 }
 
 func TestErrFullOnlyIfNothingIsEvictable(t *testing.T) {
-	s := storeOf(t, StoreConfig{Partitions: 2, MaxKeys: 3})
+	s := storeOf(t, Config{Partitions: 2, MaxKeys: 3})
 	l := bucket.Limit{Tokens: 1, Per: time.Hour, Burst: 10}
 	request := func(key string) *bucket.Request { return &bucket.Request{Key: key, Limit: l, Cost: 1} }
 	items := make([]Item, 4)
@@ -102,7 +102,7 @@ func TestErrFullOnlyIfNothingIsEvictable(t *testing.T) {
 }
 
 func TestSweptKeyGainsNothingFromStaleClock(t *testing.T) {
-	s := storeOf(t, StoreConfig{Partitions: 1})
+	s := storeOf(t, Config{Partitions: 1})
 	l := bucket.Limit{Tokens: 10, Per: time.Second, Burst: 10}
 	r := &bucket.Request{Key: "k", Limit: l, Cost: 10}
 	late := bucket.Instant(time.Second)

@@ -10,7 +10,7 @@ import (
 
 // A store with one partition decides on three requests for one key.
 func ExampleStore() {
-	store, err := store.NewStore(store.StoreConfig{Partitions: 1})
+	store, err := store.New(store.Config{Partitions: 1})
 	if err != nil {
 		panic(err)
 	}
@@ -34,7 +34,7 @@ func ExampleStore() {
 
 // A request under two limits is charged for both or for none.
 func ExampleStore_TakeAll() {
-	buckets, err := store.NewStore(store.StoreConfig{Partitions: 1})
+	buckets, err := store.New(store.Config{Partitions: 1})
 	if err != nil {
 		panic(err)
 	}

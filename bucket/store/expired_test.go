@@ -32,11 +32,11 @@ func TestLateSettlement(t *testing.T) {
 		"partly refilled": {bucket.Limit{Burst: 100, Tokens: 2, Per: time.Minute}, 5, 70},
 	} {
 		for _, moves := range []bool{false, true} {
-			s, now := storeOf(t, StoreConfig{Partitions: 1}), 10*minute
+			s, now := storeOf(t, Config{Partitions: 1}), 10*minute
 			reserve(t, s, 0, tt.limit, 40, "late", time.Second)
 			reserve(t, s, now, tt.limit, 30, "other", time.Minute)
 			if moves {
-				s = mergeInto(t, now, s, storeOf(t, StoreConfig{Partitions: 1}))
+				s = mergeInto(t, now, s, storeOf(t, Config{Partitions: 1}))
 			}
 			for _, cost := range []int64{tt.cost, 0} {
 				got := settle(t, s, now, "late", cost)
@@ -49,9 +49,9 @@ func TestLateSettlement(t *testing.T) {
 }
 
 func TestOutdatedCopyDoesNotReopenSettlement(t *testing.T) {
-	s, quota := storeOf(t, StoreConfig{Partitions: 1}), bucket.Limit{Burst: 100}
+	s, quota := storeOf(t, Config{Partitions: 1}), bucket.Limit{Burst: 100}
 	reserve(t, s, 0, quota, 40, "id", time.Minute)
-	outdated := mergeInto(t, 0, s, storeOf(t, StoreConfig{Partitions: 1}))
+	outdated := mergeInto(t, 0, s, storeOf(t, Config{Partitions: 1}))
 	settle(t, s, second, "id", 50)
 	settle(t, mergeInto(t, 9*minute, outdated, s), 9*minute, "id", 50)
 	if left := level(t, s, 9*minute, quota); left != 50 {
@@ -60,7 +60,7 @@ func TestOutdatedCopyDoesNotReopenSettlement(t *testing.T) {
 }
 
 func TestRenewalRestartsGrace(t *testing.T) {
-	s := storeOf(t, StoreConfig{Partitions: 1})
+	s := storeOf(t, Config{Partitions: 1})
 	reserve(t, s, 0, bucket.Limit{Burst: 100}, 40, "id", time.Second)
 	if got, err := s.Settle(9*minute, 0, &bucket.Settlement{Key: "k", ID: "id", Renew: time.Second}); err != nil || got.Known {
 		t.Errorf("renewal after expiry: %+v, %v", got, err)
@@ -72,7 +72,7 @@ func TestRenewalRestartsGrace(t *testing.T) {
 
 func TestLateSettlementReachesFormerQuota(t *testing.T) {
 	for _, leaves := range []bucket.Instant{0, minute} {
-		s, quota := storeOf(t, StoreConfig{Partitions: 1}), bucket.Limit{Burst: 100}
+		s, quota := storeOf(t, Config{Partitions: 1}), bucket.Limit{Burst: 100}
 		reserve(t, s, 0, quota, 40, "id", time.Second)
 		reserve(t, s, leaves, mustParse(t, "100/m"), 1, "", 0)
 		settle(t, s, 5*minute, "id", 5)
@@ -84,7 +84,7 @@ func TestLateSettlementReachesFormerQuota(t *testing.T) {
 
 func TestExpiredReservationsAreBounded(t *testing.T) {
 	for most, kept := range map[int]int{3: 3, 100_000: maxExpiredPerKey} {
-		s := storeOf(t, StoreConfig{Partitions: 1, MaxReservations: most})
+		s := storeOf(t, Config{Partitions: 1, MaxReservations: most})
 		for i := range kept + 2 {
 			reserve(t, s, bucket.Instant(i), bucket.Limit{Burst: 100_000}, 1, fmt.Sprint(i), 1)
 		}
@@ -99,7 +99,7 @@ func TestExpiredReservationsAreBounded(t *testing.T) {
 }
 
 func TestExpiredReservationDoesNotBlockEviction(t *testing.T) {
-	s, rate := storeOf(t, StoreConfig{Partitions: 1, MaxKeys: 1}), mustParse(t, "100/h")
+	s, rate := storeOf(t, Config{Partitions: 1, MaxKeys: 1}), mustParse(t, "100/h")
 	reserve(t, s, 0, rate, 40, "id", time.Second)
 	s.Expire(minute)
 	if _, err := s.Take(minute, 0, &bucket.Request{Key: "new", Limit: rate, Cost: 1}); err != nil {

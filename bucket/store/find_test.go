@@ -30,7 +30,7 @@ func TestPatternMatchesWholeParts(t *testing.T) {
 // fillForFind returns a store in which caller i has spent i%1000+1 of 1000, in partition i.
 func fillForFind(t testing.TB, partitions, callers int) *store.Store {
 	t.Helper()
-	s, err := store.NewStore(store.StoreConfig{Partitions: partitions})
+	s, err := store.New(store.Config{Partitions: partitions})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -87,7 +87,7 @@ func TestLevelPredictsDecisionWithoutSideEffects(t *testing.T) {
 	const now = bucket.Instant(3 * time.Second)
 	for n := range len(limits) * len(limits) * len(limits) {
 		first, second, requested := limits[n%len(limits)], limits[n/len(limits)%len(limits)], limits[n/len(limits)/len(limits)]
-		s, err := store.NewStore(store.StoreConfig{Partitions: 1})
+		s, err := store.New(store.Config{Partitions: 1})
 		if err != nil {
 			t.Fatal(err)
 		}

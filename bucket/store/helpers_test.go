@@ -11,9 +11,9 @@ import (
 	"github.com/noriahq/noria/bucket/internal/ideal"
 )
 
-func storeOf(t testing.TB, c StoreConfig) *Store {
+func storeOf(t testing.TB, c Config) *Store {
 	t.Helper()
-	s, err := NewStore(c)
+	s, err := New(c)
 	if err != nil {
 		t.Fatal(err)
 	}

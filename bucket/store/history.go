@@ -143,7 +143,7 @@ func (xs *extraTable) clearSpend(now bucket.Instant, i int, r *record) int64 {
 	if plan.Slides() {
 		return xs.steps.lower(now, i, r, func(log *steps.Log) { log.Clear(open) })
 	}
-	return r.bucket.Give(now, plan, spent)
+	return r.bucket.Credit(now, plan, spent)
 }
 
 // applyOutcome bans or clears a key after a settlement.

@@ -28,7 +28,7 @@ func movePartition(t *testing.T, now bucket.Instant, part int, from, to *Store) 
 // Holds move with their partition, and releasing the last one refunds.
 func TestHoldsMove(t *testing.T) {
 	for _, id := range []string{"", "id"} {
-		stores := [2]*Store{storeOf(t, StoreConfig{}), storeOf(t, StoreConfig{})}
+		stores := [2]*Store{storeOf(t, Config{}), storeOf(t, Config{})}
 		const first, parts = 160, 16 // of one shard
 		for part := first; part < first+parts; part++ {
 			stores[1].Freeze(part)
@@ -66,7 +66,7 @@ func TestHoldsMove(t *testing.T) {
 }
 
 func TestHoldsAreResentUntilAcknowledged(t *testing.T) {
-	holder, replica := storeOf(t, StoreConfig{}), storeOf(t, StoreConfig{})
+	holder, replica := storeOf(t, Config{}), storeOf(t, Config{})
 	holder.Track(true)
 	now, l := bucket.Instant(time.Second), bucket.Limit{Burst: 100}
 	take := func(i int) Attempt {
@@ -145,7 +145,7 @@ func TestHoldsTolerateReordering(t *testing.T) {
 		"taken again":              {[]step{{take: a}, {release: a}, {take: c}}, []int{0, 1, 2}, c, 90},
 		"taken again and released": {[]step{{take: a}, {release: a}, {take: c}, {release: c}}, []int{0, 1, 3, 2}, c, 90},
 	} {
-		holder, replica := storeOf(t, StoreConfig{}), storeOf(t, StoreConfig{})
+		holder, replica := storeOf(t, Config{}), storeOf(t, Config{})
 		holder.Track(true)
 		replica.Freeze(0)
 		if _, err := holder.Take(now, 0, &bucket.Request{Key: "k", Limit: l, Cost: 10}); err != nil {
@@ -196,7 +196,7 @@ func TestHoldsTolerateReordering(t *testing.T) {
 }
 
 func TestOldHoldSurvivesHandoff(t *testing.T) {
-	from, to := storeOf(t, StoreConfig{}), storeOf(t, StoreConfig{})
+	from, to := storeOf(t, Config{}), storeOf(t, Config{})
 	to.Freeze(0)
 	r := &bucket.Request{Key: "k", Limit: bucket.Limit{Burst: 100}, Cost: 1}
 	first := bucket.Instant(time.Second)
@@ -219,7 +219,7 @@ func TestOldHoldSurvivesHandoff(t *testing.T) {
 // whose time does not.
 func TestHoldExpiresByTimeOfExpire(t *testing.T) {
 	for expiredAt, want := range map[bucket.Instant]int64{0: 99, bucket.Instant(HoldFor) + 1: 98} {
-		from, to := storeOf(t, StoreConfig{}), storeOf(t, StoreConfig{})
+		from, to := storeOf(t, Config{}), storeOf(t, Config{})
 		to.Freeze(0)
 		r, late := &bucket.Request{Key: "k", Limit: bucket.Limit{Burst: 100}, Cost: 1}, bucket.Instant(time.Minute)
 		for i, now := range []bucket.Instant{0, late} {
@@ -240,7 +240,7 @@ func TestHoldExpiresByTimeOfExpire(t *testing.T) {
 
 func TestBusyShardDropsOldKeys(t *testing.T) {
 	const every = 250 * time.Millisecond
-	s := storeOf(t, StoreConfig{})
+	s := storeOf(t, Config{})
 	for i := range 400 {
 		now, r := bucket.Instant(i)*bucket.Instant(every), &bucket.Request{Key: fmt.Sprint(i), Limit: bucket.Limit{Burst: 10}, Cost: 1, Durability: bucket.Sync}
 		if _, err := s.Take(now, 0, r); err != nil {
@@ -270,7 +270,7 @@ func TestRefundsAfterMergeKeepOtherCopysSpend(t *testing.T) {
 		}
 	}
 	newStore := func(spent int64, copies ...*Store) *Store {
-		s, err := NewStore(StoreConfig{Partitions: 1})
+		s, err := New(Config{Partitions: 1})
 		must(err)
 		must(s.Import(0, 0, []State{{Key: r.Key, Limit: r.Limit, Debt: spent}}[:min(spent, 1)]))
 		must(s.ImportReserved(0, 0, nil))

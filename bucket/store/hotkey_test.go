@@ -15,7 +15,7 @@ import (
 // These tests cover keys with many reservations.
 
 func TestSlotRetryAfterIsFirstExpiry(t *testing.T) {
-	s, l, rnd := storeOf(t, StoreConfig{Partitions: 1}), bucket.Limit{Burst: 20, Window: bucket.Concurrency}, rand.New(rand.NewPCG(1, 0))
+	s, l, rnd := storeOf(t, Config{Partitions: 1}), bucket.Limit{Burst: 20, Window: bucket.Concurrency}, rand.New(rand.NewPCG(1, 0))
 	ends, denials := make([]bucket.Instant, 60), 0
 	for now := second; now < 3000*second; now += second {
 		slot, ttl := rnd.IntN(len(ends)), time.Duration(1+rnd.IntN(200))*time.Second
@@ -43,7 +43,7 @@ func TestSlotRetryAfterIsFirstExpiry(t *testing.T) {
 }
 
 func TestCaptureIsUnaffectedByLaterChanges(t *testing.T) {
-	s, l := storeOf(t, StoreConfig{Partitions: 1}), mustParse(t, "quota 1000000 per day")
+	s, l := storeOf(t, Config{Partitions: 1}), mustParse(t, "quota 1000000 per day")
 	for i := range 500 {
 		reserve(t, s, 0, l, 10, strconv.Itoa(i), time.Hour)
 		if i%10 > 0 {
@@ -84,8 +84,8 @@ func BenchmarkOpenReservations(b *testing.B) {
 
 func benchmarkCalls(b *testing.B, open, keys int) {
 	const parts = 16384
-	holder, heir, l := storeOf(b, StoreConfig{Partitions: parts}), storeOf(b,
-		StoreConfig{Partitions: parts}), mustParse(b, "quota 1000000000000 per month")
+	holder, heir, l := storeOf(b, Config{Partitions: parts}), storeOf(b,
+		Config{Partitions: parts}), mustParse(b, "quota 1000000000000 per month")
 	holder.Track(true)
 	must := func(err error) {
 		if err != nil {

@@ -77,7 +77,7 @@ func TestIDCacheMatchesListModel(t *testing.T) {
 }
 
 func TestConcurrentDuplicatesAreChargedOnce(t *testing.T) {
-	s := storeOf(t, StoreConfig{Partitions: 4})
+	s := storeOf(t, Config{Partitions: 4})
 	l := bucket.Limit{Burst: 1000}
 	for round := range 100 {
 		key, id := fmt.Sprint("key ", round), fmt.Sprint("id ", round)
@@ -103,7 +103,7 @@ func TestConcurrentDuplicatesAreChargedOnce(t *testing.T) {
 }
 
 func TestDenialsAreNotCached(t *testing.T) {
-	s := storeOf(t, StoreConfig{Partitions: 1})
+	s := storeOf(t, Config{Partitions: 1})
 	l := bucket.Limit{Tokens: 1, Per: time.Second, Burst: 1}
 	take := func(now time.Duration, id string) bool {
 		t.Helper()

@@ -13,7 +13,7 @@ import (
 )
 
 func TestRequestIDsSurviveHandoff(t *testing.T) {
-	from, to := storeOf(t, StoreConfig{Partitions: 2}), storeOf(t, StoreConfig{Partitions: 2})
+	from, to := storeOf(t, Config{Partitions: 2}), storeOf(t, Config{Partitions: 2})
 	take := func(s *Store, now time.Duration, part int, id string) bucket.Decision {
 		t.Helper()
 		d, err := s.Take(bucket.Instant(now), part, &bucket.Request{Key: fmt.Sprint("k", part), Limit: bucket.Limit{Burst: 9}, Cost: 1, ID: id})
@@ -51,7 +51,7 @@ func TestRequestIDsSurviveHandoff(t *testing.T) {
 
 // The holder has refunded the charge, so a retry at the next holder must pay.
 func TestImportedGoneIDIsChargedAgain(t *testing.T) {
-	s, l := storeOf(t, StoreConfig{Partitions: 1}), bucket.Limit{Burst: 9}
+	s, l := storeOf(t, Config{Partitions: 1}), bucket.Limit{Burst: 9}
 	ids := []ChargedID{{Key: "k", ID: "id", Decision: bucket.Decision{Allowed: true}}, {Key: "k", ID: "id", Refunded: true}}
 	if err := s.ImportIDs(0, 0, ids); err != nil {
 		t.Fatal(err)
@@ -67,7 +67,7 @@ func TestImportedGoneIDIsChargedAgain(t *testing.T) {
 func TestCostIDsDoNotDisplaceRequestIDs(t *testing.T) {
 	testtier.SkipUnderRace(t)
 	const most = 64
-	from, to := storeOf(t, StoreConfig{Partitions: 1, maxIDs: most}), storeOf(t, StoreConfig{Partitions: 1, maxIDs: most})
+	from, to := storeOf(t, Config{Partitions: 1, maxIDs: most}), storeOf(t, Config{Partitions: 1, maxIDs: most})
 	l := bucket.Limit{Burst: 1 << 20}
 	for i := range most {
 		if _, err := from.Take(0, 0, &bucket.Request{Key: "k", Limit: l, Cost: 1, ID: fmt.Sprint(i)}); err != nil {
@@ -106,7 +106,7 @@ func TestCostIDsDoNotDisplaceRequestIDs(t *testing.T) {
 }
 
 func TestImportIDsValidatesAndKeepsNewest(t *testing.T) {
-	s := storeOf(t, StoreConfig{Partitions: 1, maxIDs: 3})
+	s := storeOf(t, Config{Partitions: 1, maxIDs: 3})
 	yes := bucket.Decision{Allowed: true}
 	for _, c := range []struct {
 		name string

@@ -13,7 +13,7 @@ func TestSettlementAfterPeriodEndIsChargedOnce(t *testing.T) {
 	const before, after = midnight - bucket.Instant(time.Second), midnight + bucket.Instant(time.Second)
 	budget := bucket.MustParseLimit("quota 1000 per day")
 	for _, cost := range []int64{1, reserved - 1, reserved, reserved + 1, 3 * reserved} {
-		s, err := NewStore(StoreConfig{Partitions: 1})
+		s, err := New(Config{Partitions: 1})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -73,7 +73,7 @@ func (s *Store) tryLend(now bucket.Instant, part int, number planNumber, r *buck
 	}
 	tag, i := s.table.tagFor(part, r.Key), s.table.shardIndex(part)
 	if sh.find(tag, r.Key) == nil {
-		// Keys beyond StoreConfig.LimitKeys share a bucket, which grants no leases.
+		// Keys beyond Config.LimitKeys share a bucket, which grants no leases.
 		isShared := s.capacity.limitKeys > 0 && s.capacity.keysOf(s.capacity.limitIDOf(number, r.Key)) >= s.capacity.limitKeys
 		if r.Cost == 0 || !r.Limit.Lendable() || isShared {
 			return true, nil

@@ -48,7 +48,7 @@ func newLeaseTest(t *testing.T, seed uint64, text string) *leaseTest {
 
 func newLeaseStore(t *testing.T) *Store {
 	t.Helper()
-	s, err := NewStore(StoreConfig{Partitions: 4, MaxKeys: 20})
+	s, err := New(Config{Partitions: 4, MaxKeys: 20})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -398,7 +398,7 @@ func TestLeaseLargerThanNewLimitStillCounts(t *testing.T) {
 
 // This happens if a node computes the wrong partition.
 func TestSameKeyInTwoPartitionsHasSeparateLeases(t *testing.T) {
-	s, err := NewStore(StoreConfig{}) // 16 partitions share a shard
+	s, err := New(Config{}) // 16 partitions share a shard
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -88,7 +88,7 @@ func newMachine(t rapid.TB, seed maphash.Seed, keys []string) *machine {
 		holdModel: newHoldModel(), lastChanges: make(map[string]*refBucket), unreplicated: make(map[string]bool),
 	}
 	for i := range m.stores {
-		s, err := NewStore(StoreConfig{Partitions: machineParts, idAge: time.Minute, Epoch: time.Unix(0, -int64(m.offsets[i]))})
+		s, err := New(Config{Partitions: machineParts, idAge: time.Minute, Epoch: time.Unix(0, -int64(m.offsets[i]))})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -84,7 +84,7 @@ func (k *reservingKey) settle(s *Store, settlements ...bucket.Settlement) (resul
 
 // merge restores the copies, in order, into a new store.
 func (k *reservingKey) merge(copies ...*Store) *Store {
-	return k.mergeInto(storeOf(k.t, StoreConfig{Partitions: 1}), copies...)
+	return k.mergeInto(storeOf(k.t, Config{Partitions: 1}), copies...)
 }
 
 func (k *reservingKey) mergeInto(merged *Store, copies ...*Store) *Store {
@@ -116,7 +116,7 @@ func TestMergeOfOlderCopiesKeepsRefunds(t *testing.T) {
 	}
 	checkMany(t, 10, func(rt *rapid.T) {
 		k, l := &reservingKey{t: t, rt: rt}, rapid.SampledFrom(limits).Draw(rt, "limit")
-		holder := storeOf(t, StoreConfig{Partitions: 1})
+		holder := storeOf(t, Config{Partitions: 1})
 		var copies []*Store
 		k.run(holder, l)
 		for range rapid.IntRange(0, 2).Draw(rt, "branches") {
@@ -149,7 +149,7 @@ func TestLateCopiesKeepRefundsAcrossBranches(t *testing.T) {
 	limits := []bucket.Limit{{Burst: 1000}, {Burst: 1000, Per: time.Hour, Window: bucket.Fixed}, {Tokens: 1, Per: time.Hour, Burst: 1000}}
 	checkMany(t, 10, func(rt *rapid.T) {
 		l := rapid.SampledFrom(limits).Draw(rt, "limit")
-		k, holder := &reservingKey{t: t, rt: rt}, storeOf(t, StoreConfig{Partitions: 1})
+		k, holder := &reservingKey{t: t, rt: rt}, storeOf(t, Config{Partitions: 1})
 		k.branch(holder)
 		var copies []*Store
 		for range 3 {
@@ -187,7 +187,7 @@ func TestLateCopiesKeepRefundsAcrossBranches(t *testing.T) {
 func TestSplitCountsEachRefundOnce(t *testing.T) {
 	checkMany(t, 10, func(rt *rapid.T) {
 		l := bucket.Limit{Burst: 1000}
-		k, first := &reservingKey{t: t, rt: rt}, storeOf(t, StoreConfig{Partitions: 1})
+		k, first := &reservingKey{t: t, rt: rt}, storeOf(t, Config{Partitions: 1})
 		k.branch(first)
 		k.run(first, l)
 		other := k.merge(first)
@@ -217,7 +217,7 @@ func TestSplitCountsEachRefundOnce(t *testing.T) {
 func TestMergeRefundsLikeSettlement(t *testing.T) {
 	large, small := bucket.Limit{Tokens: 1, Per: time.Second, Burst: 200}, bucket.Limit{Tokens: 1, Per: time.Second, Burst: 20}
 	checkMany(t, 10, func(rt *rapid.T) {
-		k, s := &reservingKey{t: t, rt: rt}, storeOf(t, StoreConfig{Partitions: 1})
+		k, s := &reservingKey{t: t, rt: rt}, storeOf(t, Config{Partitions: 1})
 		for _, l := range []bucket.Limit{large, large, rapid.SampledFrom([]bucket.Limit{large, small}).Draw(rt, "last")} {
 			k.now += bucket.Instant(rapid.IntRange(0, 30).Draw(rt, "pause")) * second
 			k.run(s, l)
@@ -265,7 +265,7 @@ func TestMergeRefundsOnlyWhatWasSettled(t *testing.T) {
 		}, 70},
 		{"negative final cost", false, func(r []Reserved) []Reserved { r[0].Charged = -5; return r }, 70},
 	} {
-		here, there := storeOf(t, StoreConfig{Partitions: 1}), storeOf(t, StoreConfig{Partitions: 1})
+		here, there := storeOf(t, Config{Partitions: 1}), storeOf(t, Config{Partitions: 1})
 		for _, s := range []*Store{here, there} {
 			reserve(t, s, 0, quota, 10, "r", time.Hour)
 			if (s == here) == tt.isSettledHere {
@@ -283,7 +283,7 @@ func TestMergeRefundsOnlyWhatWasSettled(t *testing.T) {
 }
 
 func TestRestoreAndBranchNeedExistingPartition(t *testing.T) {
-	s := storeOf(t, StoreConfig{Partitions: 1})
+	s := storeOf(t, Config{Partitions: 1})
 	reserved := []Reserved{{Key: "k", ID: "r", Limit: bucket.Limit{Burst: 10}, Cost: 1, Round: 1, Left: time.Hour}}
 	for _, part := range []int{-1, 1 << 20} {
 		for _, err := range []error{s.Restore(0, part, nil, reserved), s.Branch(0, part, 2)} {
@@ -297,7 +297,7 @@ func TestRestoreAndBranchNeedExistingPartition(t *testing.T) {
 // An old copy's settled round says nothing of the branch on which a later round is settled.
 func TestRefundAfterReusedIDCountsOnce(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
-		k, holder := &reservingKey{t: t, rt: rt}, storeOf(t, StoreConfig{Partitions: 1})
+		k, holder := &reservingKey{t: t, rt: rt}, storeOf(t, Config{Partitions: 1})
 		r, spent := &bucket.Request{Key: "k", Limit: bucket.Limit{Burst: 100}, Cost: 10, ID: "r", Reserve: time.Hour}, rapid.Int64Range(1, 20).Draw(rt, "spent")
 		k.branch(holder)
 		k.take(holder, r.Limit, 1)

@@ -55,7 +55,7 @@ func TestModifiedReportsEachWriteOnce(t *testing.T) {
 		"epoch":  func(s *Store) error { s.SetEpoch(time.Unix(1, 0)); return nil },
 	}
 	for name, change := range changes {
-		s := storeOf(t, StoreConfig{Partitions: 2})
+		s := storeOf(t, Config{Partitions: 2})
 		s.Track(true)
 		var err error
 		holds, err = s.TakeFor(0, []Item{{Request: request("k", 5)}}, by)

@@ -11,7 +11,7 @@ import (
 )
 
 func TestFreeze(t *testing.T) {
-	s := storeOf(t, StoreConfig{Partitions: 2})
+	s := storeOf(t, Config{Partitions: 2})
 	r := &bucket.Request{Key: "k", Limit: bucket.Limit{Burst: 5}, Cost: 1}
 	holds, err := s.TakeAll(0, []Item{{Request: r}}, true)
 	if err != nil {
@@ -47,7 +47,7 @@ func TestFreeze(t *testing.T) {
 }
 
 func TestNoSuchPartition(t *testing.T) {
-	s := storeOf(t, StoreConfig{Partitions: 2})
+	s := storeOf(t, Config{Partitions: 2})
 	r := &bucket.Request{Key: "k", Limit: bucket.Limit{Burst: 5}, Cost: 1}
 	for _, part := range []int{-1, 2, math.MaxInt, math.MinInt} {
 		_, take := s.Take(0, part, r)
@@ -72,7 +72,7 @@ func TestNoSuchPartition(t *testing.T) {
 
 // The bucket may have changed in between.
 func TestNoRefundAfterHandoff(t *testing.T) {
-	s := storeOf(t, StoreConfig{Partitions: 1})
+	s := storeOf(t, Config{Partitions: 1})
 	l := bucket.Limit{Tokens: 1, Per: time.Hour, Burst: 10}
 	holds, err := s.TakeAll(0, []Item{{Request: &bucket.Request{Key: "k", Limit: l, Cost: 6}}}, true)
 	if err != nil {
@@ -97,7 +97,7 @@ func FuzzImport(f *testing.F) {
 	f.Add("key", int64(1), int64(year), int64(1e9), int64(9), byte(bucket.None), "", int64(math.MinInt64), int64(math.MinInt64), int64(100*year))
 	f.Add("", int64(-1), int64(-1), int64(-1), int64(-1), byte(200), "Local", int64(1), int64(1), int64(0))
 	f.Fuzz(func(t *testing.T, key string, tokens, per, burst, queue int64, window byte, zone string, debt, left, at int64) {
-		s := storeOf(t, StoreConfig{Partitions: 1, MaxKeys: 2, Epoch: time.Unix(1_800_000_000, 0)})
+		s := storeOf(t, Config{Partitions: 1, MaxKeys: 2, Epoch: time.Unix(1_800_000_000, 0)})
 		l := bucket.Limit{Tokens: tokens, Per: time.Duration(per), Burst: burst, Queue: queue, Window: bucket.Window(window), Zone: zone}
 		st := State{Key: key, Limit: l, Debt: debt, Left: time.Duration(left)}
 		now := bucket.Instant(max(at, 0) % int64(100*year))
@@ -105,7 +105,7 @@ func FuzzImport(f *testing.F) {
 		before, takeErr := s.Take(now, 0, r)
 		err := s.Import(now, 0, []State{st, st})
 		valid := l.Validate() == nil && key != "" && len(key) <= bucket.MaxKey && utf8.ValidString(key)
-		other := storeOf(t, StoreConfig{Partitions: 1})
+		other := storeOf(t, Config{Partitions: 1})
 		if replace := other.Replace(now, 0, []State{st, st}); (replace == nil) != (err == nil) || other.checkInvariants() != nil {
 			t.Fatalf("Replace(%+v): %v, Import: %v", st, replace, err)
 		}
@@ -131,7 +131,7 @@ func FuzzImport(f *testing.F) {
 }
 
 func TestLateCopyDoesNotRefillCurrentWindow(t *testing.T) {
-	s := storeOf(t, StoreConfig{Partitions: 1})
+	s := storeOf(t, Config{Partitions: 1})
 	r := &bucket.Request{Key: "k", Limit: bucket.Limit{Burst: 10, Window: bucket.Fixed, Per: time.Second}, Cost: 1}
 	if _, err := s.Take(0, 0, r); err != nil {
 		t.Fatal(err)

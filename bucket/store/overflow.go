@@ -8,7 +8,7 @@ import (
 	"github.com/noriahq/noria/bucket"
 )
 
-// overflowBuckets has one shared bucket per limit, for new keys beyond StoreConfig.LimitKeys. These
+// overflowBuckets has one shared bucket per limit, for new keys beyond Config.LimitKeys. These
 // buckets are node-local, belong to no partition, and are lost on exit.
 type overflowBuckets struct {
 	mu      sync.Mutex

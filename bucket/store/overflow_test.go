@@ -28,7 +28,7 @@ func floodKeys(t *testing.T, s *Store, now bucket.Instant, n int, l bucket.Limit
 func perHour(n int64) bucket.Limit { return bucket.Limit{Tokens: n, Per: time.Hour, Burst: n} }
 
 func TestKeyFloodEvictsOnlyItsOwnLimit(t *testing.T) {
-	s := storeOf(t, StoreConfig{Partitions: 4, MaxKeys: 500})
+	s := storeOf(t, Config{Partitions: 4, MaxKeys: 500})
 	victim := &bucket.Request{Key: "victim", Limit: perHour(100), Cost: 60}
 	if _, err := s.Take(0, 1, victim); err != nil {
 		t.Fatal(err)
@@ -47,7 +47,7 @@ func TestKeyFloodEvictsOnlyItsOwnLimit(t *testing.T) {
 }
 
 func TestKeysBeyondLimitKeysShareOneBucket(t *testing.T) {
-	s := storeOf(t, StoreConfig{Partitions: 4, MaxKeys: 500, LimitKeys: 100})
+	s := storeOf(t, Config{Partitions: 4, MaxKeys: 500, LimitKeys: 100})
 	if got := floodKeys(t, s, 0, 600, perHour(1)); got != 101 {
 		t.Errorf("%d admitted of 600 keys of one token each, want 101 where 100 have buckets and the others share one", got)
 	}
@@ -76,7 +76,7 @@ func TestKeysBeyondLimitKeysShareOneBucket(t *testing.T) {
 }
 
 func TestOverflowBucketIsChargedAtomically(t *testing.T) {
-	s := storeOf(t, StoreConfig{Partitions: 4, LimitKeys: 1})
+	s := storeOf(t, Config{Partitions: 4, LimitKeys: 1})
 	items := func(keys ...string) []Item {
 		all := make([]Item, len(keys))
 		for i, key := range keys {
@@ -123,7 +123,7 @@ func TestOverflowBucketIsChargedAtomically(t *testing.T) {
 // Concurrent new keys may overshoot LimitKeys.
 func TestOverflowBucketConcurrentUse(t *testing.T) {
 	const callers, most = 8, 50
-	s := storeOf(t, StoreConfig{Partitions: 64, LimitKeys: most})
+	s := storeOf(t, Config{Partitions: 64, LimitKeys: most})
 	var all sync.WaitGroup
 	var admitted [callers]int
 	for c := range callers {
@@ -176,7 +176,7 @@ func TestEqualLimitsAreIsolatedByName(t *testing.T) {
 		{"descriptors with limits of their own", "rls1:d6/MINUTE4:user4:%04d", "rls1:d6/MINUTE4:user3:ann", false},
 		{"units", "rls1:d6/MINUTE4:user4:%04d", "rls1:d4/HOUR4:user3:ann", true},
 	} {
-		s := storeOf(t, StoreConfig{Partitions: 4, LimitKeys: 10})
+		s := storeOf(t, Config{Partitions: 4, LimitKeys: 10})
 		for i := range 20 {
 			if _, err := s.Take(0, i%4, &bucket.Request{Key: fmt.Sprintf(c.madeUp, i), Limit: perHour(2), Cost: 1}); err != nil {
 				t.Fatal(err)
@@ -193,7 +193,7 @@ func TestEqualLimitsAreIsolatedByName(t *testing.T) {
 }
 
 func TestKeyFloodSparesEqualLimitWithOtherName(t *testing.T) {
-	s := storeOf(t, StoreConfig{Partitions: 4, MaxKeys: 500})
+	s := storeOf(t, Config{Partitions: 4, MaxKeys: 500})
 	customer := &bucket.Request{Key: "8:customer3:ann", Limit: perHour(100), Cost: 1}
 	if _, err := s.Take(0, 1, customer); err != nil {
 		t.Fatal(err)
@@ -213,7 +213,7 @@ func TestKeyFloodSparesEqualLimitWithOtherName(t *testing.T) {
 }
 
 func TestGubernatorNamesAreBounded(t *testing.T) {
-	s := storeOf(t, StoreConfig{Partitions: 4, LimitKeys: 1})
+	s := storeOf(t, Config{Partitions: 4, LimitKeys: 1})
 	admitted := 0
 	for i := range 5000 {
 		d, err := s.Take(0, i%4, &bucket.Request{Key: fmt.Sprintf("gubernator/leaky/4:%04duser", i), Limit: perHour(1), Cost: 1})
@@ -230,7 +230,7 @@ func TestGubernatorNamesAreBounded(t *testing.T) {
 }
 
 func TestSharedBucketsAreBounded(t *testing.T) {
-	s := storeOf(t, StoreConfig{Partitions: 4, LimitKeys: 1})
+	s := storeOf(t, Config{Partitions: 4, LimitKeys: 1})
 	var last error
 	for i := 0; i < 40*maxOverflowBuckets && last == nil; i++ {
 		_, last = s.Take(0, 0, &bucket.Request{Key: fmt.Sprintf("6:%06d1:%d", i/3, i%3), Limit: perHour(1), Cost: 1})

@@ -19,7 +19,7 @@ func TestPanicUnlocksShard(t *testing.T) {
 		"Changes": func(s *Store, _ []Hold) { s.Changes(0, 10, nil) },
 		"Track":   func(s *Store, _ []Hold) { s.Track(false) },
 	} {
-		s := storeOf(t, StoreConfig{Partitions: 1})
+		s := storeOf(t, Config{Partitions: 1})
 		s.Track(true)
 		reserve(t, s, 0, r.Limit, 1, "r", time.Minute)
 		holds, err := s.TakeAll(0, []Item{{Request: r}}, true)

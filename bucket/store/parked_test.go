@@ -248,7 +248,7 @@ func TestParkedPeriodsAreBounded(t *testing.T) {
 // In a full store, a parked debt displaces a bucket of the limit with the most keys.
 func TestParkInFullStore(t *testing.T) {
 	p := newPair(t)
-	p.holder = storeOf(t, StoreConfig{Partitions: 1, MaxKeys: 10})
+	p.holder = storeOf(t, Config{Partitions: 1, MaxKeys: 10})
 	p.spend(monthly, 80)
 	for i := range 9 {
 		p.take(bucket.Request{Key: fmt.Sprint(i), Limit: bucket.Limit{Burst: 5}, Cost: 1})

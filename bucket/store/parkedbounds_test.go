@@ -11,7 +11,7 @@ import (
 )
 
 func newPairWithRoom(t *testing.T, reservations int) *replicaPair {
-	c := StoreConfig{Partitions: 1, Epoch: pairEpoch(), MaxReservations: reservations}
+	c := Config{Partitions: 1, Epoch: pairEpoch(), MaxReservations: reservations}
 	p := &replicaPair{t: t, holder: storeOf(t, c), heir: storeOf(t, c)}
 	p.holder.Track(true)
 	return p
@@ -94,7 +94,7 @@ func TestParkedDebtOfLongKey(t *testing.T) {
 func BenchmarkLeaveAndReturn(b *testing.B) {
 	for _, n := range []int{5_000, 50_000} {
 		b.Run(fmt.Sprint(n), func(b *testing.B) {
-			p := &replicaPair{t: b, holder: storeOf(b, StoreConfig{Partitions: 1, MaxReservations: 4 * n})}
+			p := &replicaPair{t: b, holder: storeOf(b, Config{Partitions: 1, MaxReservations: 4 * n})}
 			for i := range n {
 				p.reserve("quota 1000000000 per month", fmt.Sprint(i), 1)
 			}

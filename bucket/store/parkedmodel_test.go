@@ -31,7 +31,7 @@ func newPair(t rapid.TB) *replicaPair {
 }
 
 func (p *replicaPair) newStore() *Store {
-	s, err := NewStore(StoreConfig{Partitions: 1, Epoch: pairEpoch()})
+	s, err := New(Config{Partitions: 1, Epoch: pairEpoch()})
 	p.must(err)
 	return s
 }

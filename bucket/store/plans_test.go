@@ -43,7 +43,7 @@ func (ps *plans) count() int { return int(ps.used) - len(ps.free) }
 func TestUnusedPlanNumbersAreReused(t *testing.T) {
 	testtier.Slow(t)
 	testtier.SkipUnderRace(t)
-	s := storeOf(t, StoreConfig{Partitions: 1})
+	s := storeOf(t, Config{Partitions: 1})
 	take := func(i int) error {
 		_, err := s.Take(0, 0, &bucket.Request{Key: fmt.Sprint(i), Limit: quotaOf(i), Cost: 1})
 		return err
@@ -90,7 +90,7 @@ func TestPlansAreSmall(t *testing.T) {
 		var before, after runtime.MemStats
 		runtime.GC()
 		runtime.ReadMemStats(&before)
-		s := storeOf(t, StoreConfig{})
+		s := storeOf(t, Config{})
 		for i := range keys {
 			l := bucket.Limit{Burst: int64(1 + i%amounts), Window: bucket.Month, Zone: "Europe/Berlin"}
 			if _, err := s.Take(0, i%s.table.parts, &bucket.Request{Key: fmt.Sprint(i), Limit: l, Cost: 1}); err != nil {
@@ -121,7 +121,7 @@ func TestManyLimitsWithOneKey(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	capped, full := storeOf(t, StoreConfig{LimitKeys: 2}), storeOf(t, StoreConfig{MaxKeys: amounts + flood})
+	capped, full := storeOf(t, Config{LimitKeys: 2}), storeOf(t, Config{MaxKeys: amounts + flood})
 	for i := range amounts {
 		take(capped, "caller", i, quotaOf(i))
 		take(full, "caller", i, quotaOf(i))
@@ -140,7 +140,7 @@ func TestManyLimitsWithOneKey(t *testing.T) {
 }
 
 func TestPlansWithoutBucketsAreFreed(t *testing.T) {
-	s := storeOf(t, StoreConfig{Partitions: 1})
+	s := storeOf(t, Config{Partitions: 1})
 	for i := range 3 * idlePlans {
 		r := &bucket.Request{Key: "k", Limit: quotaOf(i), Cost: int64(i%2) * (quotaOf(i).Burst + 1)}
 		if _, err := s.Take(0, 0, r); err != nil && !errors.Is(err, bucket.ErrCost) {
@@ -159,7 +159,7 @@ func TestPlansWithoutBucketsAreFreed(t *testing.T) {
 }
 
 func TestSetEpoch(t *testing.T) {
-	s := storeOf(t, StoreConfig{Partitions: 1, Epoch: time.Unix(30, 0)})
+	s := storeOf(t, Config{Partitions: 1, Epoch: time.Unix(30, 0)})
 	l := bucket.Limit{Burst: 3, Window: bucket.Fixed, Per: time.Minute}
 	r := &bucket.Request{Key: "k", Limit: l, Cost: 1}
 	reset := func(want time.Duration) {
@@ -176,7 +176,7 @@ func TestSetEpoch(t *testing.T) {
 }
 
 func TestConcurrentPlanReuse(t *testing.T) {
-	s := storeOf(t, StoreConfig{Partitions: 1})
+	s := storeOf(t, Config{Partitions: 1})
 	var callers sync.WaitGroup
 	for range 4 {
 		callers.Go(func() {

@@ -9,7 +9,7 @@ import (
 )
 
 // Refill soon makes up for an evicted rate bucket, but an evicted quota stays wrong until its
-// period ends. So they are evicted separately: see StoreConfig.MaxKeys.
+// period ends. So they are evicted separately: see Config.MaxKeys.
 
 const (
 	// quotaWindow is the shortest Fixed window that counts as a quota. Sliding windows always

@@ -26,8 +26,8 @@ func newSmallStore(t *testing.T) *smallStore { return smallStoreOf(t, false) }
 
 func smallStoreOf(t *testing.T, keepQuotas bool) *smallStore {
 	s := &smallStore{t: t}
-	s.Store = storeOf(t, StoreConfig{
-		Partitions: 4, MaxKeys: smallKeys, OnQuotaDropped: func(bucket.Limit) { s.dropped++ }, OnQuotaRefused: func(bucket.Limit) { s.rejected++ },
+	s.Store = storeOf(t, Config{
+		Partitions: 4, MaxKeys: smallKeys, OnQuotaDropped: func(bucket.Limit) { s.dropped++ }, OnQuotaRejected: func(bucket.Limit) { s.rejected++ },
 		KeepQuotas: keepQuotas,
 	})
 	t.Cleanup(func() {
@@ -295,7 +295,7 @@ func TestKeepQuotasBoundsImportedRates(t *testing.T) {
 // Restore adds the spend of another branch by its own path.
 func TestKeepQuotasOfAnotherBranch(t *testing.T) {
 	const imported = 2 * smallKeys
-	s, other := smallStoreOf(t, true), storeOf(t, StoreConfig{Partitions: 4})
+	s, other := smallStoreOf(t, true), storeOf(t, Config{Partitions: 4})
 	budget := bucket.Request{Key: "team", Limit: bucket.MustParseLimit("quota 1000"), Cost: 7}
 	for part := range 4 {
 		if err := errors.Join(other.Branch(0, part, Trunk), s.Branch(0, part, Trunk+1)); err != nil {

@@ -65,7 +65,7 @@ const (
 	scopePartition                    // it is merge metadata of the partition: see WithoutLineage
 )
 
-// A countRule says which bounds of StoreConfig a record counts against.
+// A countRule says which bounds of Config a record counts against.
 type countRule uint8
 
 const (

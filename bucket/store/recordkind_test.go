@@ -32,7 +32,7 @@ func samplesByKind(t *testing.T) (map[recordKind]State, map[recordKind]Reserved)
 	return states, reserved
 }
 
-func storeWithState(t *testing.T, c StoreConfig, st State) *Store {
+func storeWithState(t *testing.T, c Config, st State) *Store {
 	t.Helper()
 	c.Partitions = 1
 	s := storeOf(t, c)
@@ -44,7 +44,7 @@ func observeScope(t *testing.T, st State) string {
 	if len(WithoutLineage([]State{st})) == 0 {
 		return "partition"
 	}
-	s := storeWithState(t, StoreConfig{}, st)
+	s := storeWithState(t, Config{}, st)
 	s.SetCold(0, endOfDayOne, true)
 	st.Debt = 0
 	noErrors(t, s.Replace(endOfDayOne, 0, []State{st}))
@@ -56,13 +56,13 @@ func observeScope(t *testing.T, st State) string {
 
 func observeCount(t *testing.T, st State) string {
 	for _, key := range []string{"unnamed", "4$team4:blue"} {
-		s := storeWithState(t, StoreConfig{LimitKeys: 1}, st)
+		s := storeWithState(t, Config{LimitKeys: 1}, st)
 		spendBudget(t, s, endOfDayOne, &bucket.Request{Key: key, Limit: st.Limit, Cost: 1})
 		if s.Stats().Shared > 0 {
 			return "LimitKeys"
 		}
 	}
-	if storeWithState(t, StoreConfig{}, st).Stats().Keys > 0 {
+	if storeWithState(t, Config{}, st).Stats().Keys > 0 {
 		return "MaxKeys"
 	}
 	return "no"
@@ -78,7 +78,7 @@ func floodStore(t *testing.T, s *Store, text string) {
 
 func observeEviction(t *testing.T, st State) string {
 	how := "as rate"
-	s := storeWithState(t, StoreConfig{MaxKeys: 1, OnQuotaDropped: func(bucket.Limit) { how = "as quota" }}, st)
+	s := storeWithState(t, Config{MaxKeys: 1, OnQuotaDropped: func(bucket.Limit) { how = "as quota" }}, st)
 	for _, l := range []string{"1/h", "quota 1"} {
 		floodStore(t, s, l)
 		if _, isKept := s.State(endOfDayOne, 0, st.Key); !isKept {
@@ -100,7 +100,7 @@ func observeListing(t *testing.T, s *Store) string {
 
 // observeMerge returns the debt after merging 30 on one branch with 40 on another.
 func observeMerge(t *testing.T, st State) int64 {
-	s, ours, theirs := storeWithState(t, StoreConfig{}, encodeBranch(2)), st, st
+	s, ours, theirs := storeWithState(t, Config{}, encodeBranch(2)), st, st
 	ours.Debt, theirs.Debt = 30, 40
 	noErrors(t, s.Follow(endOfDayOne, 0, []State{ours}))
 	for range 2 {
@@ -131,7 +131,7 @@ func TestStateKindsFollowTheirRules(t *testing.T) {
 	for kind, st := range states {
 		got := behavior{
 			observeScope(t, st), observeCount(t, st), observeEviction(t, st),
-			observeListing(t, storeWithState(t, StoreConfig{}, st)), observeMerge(t, st), IsBookkeeping(st.Key),
+			observeListing(t, storeWithState(t, Config{}, st)), observeMerge(t, st), IsBookkeeping(st.Key),
 		}
 		if got != want[kind] {
 			t.Errorf("key %q: %+v, want %+v", st.Key, got, want[kind])
@@ -154,7 +154,7 @@ func TestReservedKindsFollowTheirRules(t *testing.T) {
 	}
 	_, reserved := samplesByKind(t)
 	for kind, r := range reserved {
-		s := storeOf(t, StoreConfig{Partitions: offered, MaxKeys: 1, MaxReservations: 1})
+		s := storeOf(t, Config{Partitions: offered, MaxKeys: 1, MaxReservations: 1})
 		for part := range offered {
 			if err := s.ImportReserved(now, part, []Reserved{r, r}); !errors.Is(err, bucket.ErrFull) {
 				noErrors(t, err)
@@ -189,7 +189,7 @@ func TestUserKeysAreNotRecords(t *testing.T) {
 			prefixes = append(prefixes, strings.ToValidUTF8(states[kind].Key, standIn))
 		}
 	}
-	s := storeOf(t, StoreConfig{Partitions: 1})
+	s := storeOf(t, Config{Partitions: 1})
 	checkMany(t, 5, func(t *rapid.T) {
 		key := rapid.SampledFrom(prefixes).Draw(t, "prefix") + rapid.StringN(0, 30, -1).Draw(t, "suffix")
 		if key == "" {
@@ -222,7 +222,7 @@ func FuzzStoredKey(f *testing.F) {
 		}
 	}
 	f.Fuzz(func(t *testing.T, key string) {
-		s := storeWithState(t, StoreConfig{}, encodeBranch(Trunk))
+		s := storeWithState(t, Config{}, encodeBranch(Trunk))
 		states := []State{{Key: key, Limit: l, Debt: 1, Left: day}, encodeBranch(2)}
 		err := s.Import(endOfDayOne, 0, states[:1])
 		if _, isStored := s.State(endOfDayOne, 0, key); isStored == errors.Is(err, bucket.ErrKey) {
@@ -275,7 +275,7 @@ func TestUncountedRecordsNeedNoRoom(t *testing.T) {
 	states, _ := samplesByKind(t)
 	for _, isFrozen := range []bool{false, true} {
 		spent := states[kindBucket]
-		s := storeWithState(t, StoreConfig{MaxKeys: 1}, spent)
+		s := storeWithState(t, Config{MaxKeys: 1}, spent)
 		if isFrozen {
 			s.Freeze(0)
 		}

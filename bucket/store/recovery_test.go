@@ -32,7 +32,7 @@ func TestRecoveryDecidesLostQuotas(t *testing.T) {
 		"with an outdated quota": {gone, true, soon, quota(bucket.Sync, bucket.Deny, bucket.Empty), undecided},
 		"maybe on a disk":        {Recovery{}, false, soon, quota(bucket.Sync, bucket.Deny, bucket.Empty), undecided},
 	} {
-		s, err := NewStore(StoreConfig{Partitions: 1})
+		s, err := New(Config{Partitions: 1})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -62,7 +62,7 @@ func TestRecoveryDecidesLostQuotas(t *testing.T) {
 }
 
 func TestEveryOperationAwaitsSilentCopies(t *testing.T) {
-	s, err := NewStore(StoreConfig{Partitions: 1})
+	s, err := New(Config{Partitions: 1})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -93,7 +93,7 @@ func TestSilenceDoesNotExemptKeysFromColdStart(t *testing.T) {
 	r := bucket.Request{Key: "k", Limit: bucket.Limit{Burst: 10}, Cost: 1, ColdStart: bucket.Empty}
 	silent, gone := Recovery{MayReturn: true, WritesOff: true}, Recovery{WritesOff: true}
 	for name, atFirstUse := range map[string]Recovery{"used before the silence": gone, "used during it": silent} {
-		s, err := NewStore(StoreConfig{Partitions: 1})
+		s, err := New(Config{Partitions: 1})
 		if err != nil {
 			t.Fatal(err)
 		}

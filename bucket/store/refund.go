@@ -112,7 +112,7 @@ func (s *Store) refundCharge(now bucket.Instant, c *charge) {
 	}
 	s.extras.refresh(now, i, r)
 	slack := s.refunds.maxRefund(now, r, c)
-	if c.refundedUnits = r.bucket.Give(now, c.plan, min(c.receipt.Units(), slack)); c.refundedUnits <= 0 {
+	if c.refundedUnits = r.bucket.Credit(now, c.plan, min(c.receipt.Units(), slack)); c.refundedUnits <= 0 {
 		return
 	}
 	s.refunds.recordRefund(i, r, slack, c.refundedUnits, c.inOneCopy)

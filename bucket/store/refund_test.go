@@ -36,7 +36,7 @@ func (h refundFixture) remains(now time.Duration, l bucket.Limit, want int64) {
 }
 
 func TestRefundExcludesEarlierRefundsAndRefill(t *testing.T) {
-	h := refundFixture{t, storeOf(t, StoreConfig{Partitions: 1})}
+	h := refundFixture{t, storeOf(t, Config{Partitions: 1})}
 	l := bucket.Limit{Tokens: 1, Per: time.Second, Burst: 10}
 	first := h.take(0, l, 9)
 	second := h.take(0, l, 1)
@@ -48,7 +48,7 @@ func TestRefundExcludesEarlierRefundsAndRefill(t *testing.T) {
 }
 
 func TestNoRefundAfterLimitChange(t *testing.T) {
-	h := refundFixture{t, storeOf(t, StoreConfig{Partitions: 1})}
+	h := refundFixture{t, storeOf(t, Config{Partitions: 1})}
 	slow, fast := bucket.Limit{Tokens: 1, Per: time.Hour, Burst: 10}, bucket.Limit{Tokens: 1000, Per: time.Second, Burst: 10}
 	h.take(0, slow, 9)
 	hold := h.take(0, slow, 1)
@@ -62,7 +62,7 @@ func TestNoRefundAfterLimitChange(t *testing.T) {
 }
 
 func TestNoRefundAfterReset(t *testing.T) {
-	h := refundFixture{t, storeOf(t, StoreConfig{Partitions: 1})}
+	h := refundFixture{t, storeOf(t, Config{Partitions: 1})}
 	l := bucket.Limit{Burst: 10}
 	hold := h.take(0, l, 10)
 	if err := h.s.Reset(0, "k"); err != nil {
@@ -74,7 +74,7 @@ func TestNoRefundAfterReset(t *testing.T) {
 }
 
 func TestQuotaRefundsInAnyOrder(t *testing.T) {
-	h := refundFixture{t, storeOf(t, StoreConfig{Partitions: 1})}
+	h := refundFixture{t, storeOf(t, Config{Partitions: 1})}
 	l := bucket.Limit{Burst: 10}
 	first, second, third := h.take(0, l, 2), h.take(0, l, 3), h.take(0, l, 5)
 	h.s.Refund(0, third)
@@ -85,7 +85,7 @@ func TestQuotaRefundsInAnyOrder(t *testing.T) {
 }
 
 func TestDuplicateIDInOneCheckIsChargedOnce(t *testing.T) {
-	h := refundFixture{t, storeOf(t, StoreConfig{Partitions: 1})}
+	h := refundFixture{t, storeOf(t, Config{Partitions: 1})}
 	l := bucket.Limit{Burst: 10}
 	r := bucket.Request{Key: "k", Limit: l, Cost: 3, ID: "id"}
 	again, peek := r, r
@@ -123,7 +123,7 @@ func TestCreditOverflowNeverEnlargesRefund(t *testing.T) {
 func TestOverlappingRefunds(t *testing.T) {
 	rapid.Check(t, func(rt *rapid.T) {
 		l := bucket.Limit{Tokens: rapid.SampledFrom([]int64{1, 7, 1000}).Draw(rt, "tokens"), Per: time.Hour, Burst: 1000}
-		stores, without := [2]*Store{storeOf(t, StoreConfig{}), storeOf(t, StoreConfig{})}, storeOf(t, StoreConfig{})
+		stores, without := [2]*Store{storeOf(t, Config{}), storeOf(t, Config{})}, storeOf(t, Config{})
 		stores[1].Freeze(0)
 		if rapid.Bool().Draw(rt, "refills fast") {
 			l.Per = time.Second
@@ -222,14 +222,14 @@ func TestRefundAfterSettlement(t *testing.T) {
 		}
 	}
 	for _, cost := range []int64{0, 10} {
-		h := refundFixture{t, storeOf(t, StoreConfig{Partitions: 1})}
+		h := refundFixture{t, storeOf(t, Config{Partitions: 1})}
 		holds := h.take(0, l, 4)
 		reserve(h)
 		settle(h, cost)
 		h.s.Refund(0, holds)
 		h.remains(0, l, 100-cost)
 	}
-	h := refundFixture{t, storeOf(t, StoreConfig{Partitions: 1})}
+	h := refundFixture{t, storeOf(t, Config{Partitions: 1})}
 	reserve(h)
 	holds := h.take(0, l, 4)
 	settle(h, 0)

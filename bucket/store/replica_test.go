@@ -113,11 +113,11 @@ func (tr *historyPlayer) message(step string) error {
 // playHistory verifies that the replica's final debt is at least the holder's, and equal if no
 // message was late.
 func playHistory(r lossyHistory, apply applyFunc, lose resender) error {
-	holder, err := NewStore(StoreConfig{Partitions: 1})
+	holder, err := New(Config{Partitions: 1})
 	if err != nil {
 		return err
 	}
-	heir, err := NewStore(StoreConfig{Partitions: 1})
+	heir, err := New(Config{Partitions: 1})
 	if err != nil {
 		return err
 	}
@@ -156,7 +156,7 @@ func TestReplicaNeverUndercounts(t *testing.T) {
 }
 
 func TestReplaceIsReplicatedAndVoidsRefunds(t *testing.T) {
-	s := storeOf(t, StoreConfig{Partitions: 1})
+	s := storeOf(t, Config{Partitions: 1})
 	s.Track(true)
 	l := bucket.Limit{Burst: 10}
 	holds, err := s.TakeAll(0, []Item{{Request: &bucket.Request{Key: "k", Limit: l, Cost: 6}}}, true)

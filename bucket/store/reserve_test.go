@@ -33,7 +33,7 @@ const second = bucket.Instant(time.Second)
 func TestSettleAppliesFinalCostOnce(t *testing.T) {
 	quota := bucket.Limit{Burst: 100}
 	for _, tt := range []struct{ cost, left int64 }{{0, 100}, {10, 90}, {40, 60}, {60, 40}, {100, 0}, {250, 0}} {
-		s := storeOf(t, StoreConfig{Partitions: 1})
+		s := storeOf(t, Config{Partitions: 1})
 		if d := reserve(t, s, 0, quota, 40, "id", time.Minute); !d.Allowed || d.Remaining != 60 {
 			t.Fatalf("reserved: %+v", d)
 		}
@@ -56,7 +56,7 @@ func TestSettleAppliesFinalCostOnce(t *testing.T) {
 }
 
 func TestDuplicateReserveRenews(t *testing.T) {
-	s := storeOf(t, StoreConfig{Partitions: 1})
+	s := storeOf(t, Config{Partitions: 1})
 	quota := bucket.Limit{Burst: 100}
 	for i := range 3 {
 		if d := reserve(t, s, bucket.Instant(i)*second, quota, 40, "id", 2*time.Second); !d.Allowed || d.Remaining != 60 {
@@ -69,7 +69,7 @@ func TestDuplicateReserveRenews(t *testing.T) {
 }
 
 func TestExpiredReservationStaysSpent(t *testing.T) {
-	s := storeOf(t, StoreConfig{Partitions: 1})
+	s := storeOf(t, Config{Partitions: 1})
 	quota := bucket.Limit{Burst: 100}
 	reserve(t, s, 0, quota, 40, "id", time.Second)
 	got, err := s.Settle(second-1, 0, &bucket.Settlement{Key: "k", ID: "id", Renew: time.Second})
@@ -89,7 +89,7 @@ func TestExpiredReservationStaysSpent(t *testing.T) {
 }
 
 func TestSlotsAreFreedBySettleOrExpiry(t *testing.T) {
-	s := storeOf(t, StoreConfig{Partitions: 1})
+	s := storeOf(t, Config{Partitions: 1})
 	two := bucket.Limit{Burst: 2, Window: bucket.Concurrency}
 	for i, id := range []string{"a", "b"} {
 		if d := reserve(t, s, bucket.Instant(i)*second, two, 1, id, 10*time.Second); !d.Allowed || d.Remaining != int64(1-i) {
@@ -127,7 +127,7 @@ func TestSlotsAreFreedBySettleOrExpiry(t *testing.T) {
 }
 
 func TestReserveErrors(t *testing.T) {
-	s := storeOf(t, StoreConfig{Partitions: 1, MaxReservations: 1})
+	s := storeOf(t, Config{Partitions: 1, MaxReservations: 1})
 	l, slots := bucket.Limit{Burst: 10}, bucket.Limit{Burst: 10, Window: bucket.Concurrency}
 	for _, tt := range []struct {
 		r    bucket.Request
@@ -173,7 +173,7 @@ func TestReserveErrors(t *testing.T) {
 
 func TestRefundCancelsReservation(t *testing.T) {
 	for _, l := range []bucket.Limit{{Burst: 10}, {Burst: 10, Window: bucket.Concurrency}} {
-		s := storeOf(t, StoreConfig{Partitions: 1})
+		s := storeOf(t, Config{Partitions: 1})
 		r := bucket.Request{Key: "k", Limit: l, Cost: 4, ID: "i", Reserve: time.Minute}
 		for range 2 {
 			holds, err := s.TakeAll(0, []Item{{Request: &r}}, true)
@@ -208,7 +208,7 @@ func TestRefundCancelsReservation(t *testing.T) {
 
 func TestReservationsSurviveHandoff(t *testing.T) {
 	for _, l := range []bucket.Limit{{Burst: 100}, {Tokens: 1, Per: time.Hour, Burst: 100}, {Burst: 100, Window: bucket.Concurrency}} {
-		a, b := storeOf(t, StoreConfig{Partitions: 1}), storeOf(t, StoreConfig{Partitions: 1})
+		a, b := storeOf(t, Config{Partitions: 1}), storeOf(t, Config{Partitions: 1})
 		b.Freeze(0)
 		for _, id := range []string{"x", "y", "z"} {
 			reserve(t, a, 0, l, 20, id, time.Minute)
@@ -246,7 +246,7 @@ func TestReservationsSurviveHandoff(t *testing.T) {
 
 func TestReservationsSurviveFailover(t *testing.T) {
 	for _, l := range []bucket.Limit{{Burst: 100}, {Burst: 100, Window: bucket.Concurrency}} {
-		s, replica := storeOf(t, StoreConfig{Partitions: 1}), storeOf(t, StoreConfig{Partitions: 1})
+		s, replica := storeOf(t, Config{Partitions: 1}), storeOf(t, Config{Partitions: 1})
 		s.Track(true)
 		replica.Freeze(0)
 		pass := func(lose bool) {
@@ -296,7 +296,7 @@ func TestReservationsSurviveFailover(t *testing.T) {
 func TestReservationsOfDivergedCopies(t *testing.T) {
 	quota := bucket.Limit{Burst: 100}
 	for _, more := range []string{"a", "b"} {
-		a, b := storeOf(t, StoreConfig{Partitions: 1}), storeOf(t, StoreConfig{Partitions: 1})
+		a, b := storeOf(t, Config{Partitions: 1}), storeOf(t, Config{Partitions: 1})
 		reserve(t, a, 0, quota, 20, "of a", time.Minute)
 		reserve(t, b, 0, quota, 20, "of b", time.Minute)
 		for name, s := range map[string]*Store{"a": a, "b": b} {
@@ -324,7 +324,7 @@ func TestReservationsOfDivergedCopies(t *testing.T) {
 
 // A slot's ID is reusable, so an attempt that arrives after the settlement takes the slot again.
 func TestCanceledLateAttemptKeepsSlotSettlementKnown(t *testing.T) {
-	s, l := storeOf(t, StoreConfig{Partitions: 1}), mustParse(t, "concurrency 1")
+	s, l := storeOf(t, Config{Partitions: 1}), mustParse(t, "concurrency 1")
 	takeAndCancel := func(id string) {
 		t.Helper()
 		holds, err := s.TakeAll(0, []Item{{Request: &bucket.Request{Key: "k", Limit: l, Cost: 1, ID: id, Reserve: time.Minute}}}, true)
@@ -350,7 +350,7 @@ func TestCanceledLateAttemptKeepsSlotSettlementKnown(t *testing.T) {
 // The late attempt is canceled after a handoff, at a holder that may have seen only the first take.
 func TestCanceledLateAttemptAfterHandoff(t *testing.T) {
 	for _, wasReplica := range []bool{false, true} {
-		l, config := mustParse(t, "concurrency 1"), StoreConfig{Partitions: 1}
+		l, config := mustParse(t, "concurrency 1"), Config{Partitions: 1}
 		from, to := storeOf(t, config), storeOf(t, config)
 		reserve(t, from, 0, l, 1, "settled", time.Minute)
 		if wasReplica {
@@ -382,7 +382,7 @@ func TestCanceledLateAttemptAfterHandoff(t *testing.T) {
 // IDs, so a quota's ID is taken again too. That one must count as never made, or a retry would be free.
 func TestCanceledLateAttemptAfterFailover(t *testing.T) {
 	for text, isKnown := range map[string]bool{"concurrency 1": true, "quota 10": false} {
-		l, config := mustParse(t, text), StoreConfig{Partitions: 1}
+		l, config := mustParse(t, text), Config{Partitions: 1}
 		first, holder, replica := storeOf(t, config), storeOf(t, config), storeOf(t, config)
 		follow := func(from, to *Store) {
 			t.Helper()

@@ -63,7 +63,7 @@ func acquirePlan(t *testing.T, ps *plans, text string) planNumber {
 
 func TestReturnListEqualsScan(t *testing.T) {
 	testtier.SkipUnderRace(t)
-	ps := &storeOf(t, StoreConfig{Partitions: 1}).plans
+	ps := &storeOf(t, Config{Partitions: 1}).plans
 	numbers := []planNumber{acquirePlan(t, ps, "quota 1000 per day"), acquirePlan(t, ps, "7/s"), acquirePlan(t, ps, "100/m")}
 	for seed := range uint64(60) {
 		rnd, number, most := rand.New(rand.NewPCG(seed, 0)), numbers[seed%3], []int64{3, 50, 1000, bucket.MaxQuota}[seed%4]
@@ -111,7 +111,7 @@ func TestReturnListEqualsScan(t *testing.T) {
 }
 
 func TestReservedTokensNeedNoScan(t *testing.T) {
-	ps, l := &storeOf(t, StoreConfig{Partitions: 1}).plans, new(returnList)
+	ps, l := &storeOf(t, Config{Partitions: 1}).plans, new(returnList)
 	plan := ps.at(acquirePlan(t, ps, "quota 1000000 per day"))
 	for i := range int64(5000) {
 		l.add(&reservation{cost: 10}, plan, max(10*(i-999)-5, 0))

@@ -20,7 +20,7 @@ func TestSettledExactly(t *testing.T) {
 	}
 	rapid.Check(t, func(t *rapid.T) {
 		l := rapid.SampledFrom(limits).Draw(t, "limit")
-		s, err := NewStore(StoreConfig{Partitions: 1})
+		s, err := New(Config{Partitions: 1})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -106,7 +106,7 @@ func TestSettlementRefundsAfterLimitChange(t *testing.T) {
 		{odd, hourly, 75},
 		{odd, quota, 85},
 	} {
-		holder, replica := storeOf(t, StoreConfig{Partitions: 1}), storeOf(t, StoreConfig{Partitions: 1})
+		holder, replica := storeOf(t, Config{Partitions: 1}), storeOf(t, Config{Partitions: 1})
 		holder.Track(true)
 		replica.Freeze(0)
 		replicate := func() {
@@ -160,7 +160,7 @@ func TestDenialReportsRefundableTokens(t *testing.T) {
 		{"slots", slots, 0, []int64{1, 1, 1, 1}, 1, 1, true},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
-			s := storeOf(t, StoreConfig{Partitions: 1})
+			s := storeOf(t, Config{Partitions: 1})
 			if tt.spent > 0 {
 				if d, err := s.Take(0, 0, &bucket.Request{Key: "k", Limit: tt.limit, Cost: tt.spent}); err != nil || !d.Allowed {
 					t.Fatalf("spend %d: %+v, %v", tt.spent, d, err)
@@ -186,7 +186,7 @@ func TestDenialReportsRefundableTokens(t *testing.T) {
 }
 
 func TestSettledOrExpiredTokensAreNotReportedRefundable(t *testing.T) {
-	s := storeOf(t, StoreConfig{Partitions: 1})
+	s := storeOf(t, Config{Partitions: 1})
 	quota := bucket.Limit{Burst: 100}
 	reserve(t, s, 0, quota, 50, "settled", time.Second)
 	reserve(t, s, 0, quota, 50, "over", time.Second)
@@ -203,7 +203,7 @@ func TestSettledOrExpiredTokensAreNotReportedRefundable(t *testing.T) {
 func TestRefundIsReplicatedLikeItsReservation(t *testing.T) {
 	for _, l := range []bucket.Limit{{Burst: 100}, {Burst: 100, Per: time.Hour, Window: bucket.Sliding}} {
 		for durability, want := range map[bucket.Durability]int{bucket.Sync: 1, bucket.Ephemeral: 0} {
-			s := storeOf(t, StoreConfig{Partitions: 1})
+			s := storeOf(t, Config{Partitions: 1})
 			s.Track(true)
 			if _, err := s.Take(0, 0, &bucket.Request{Key: "k", Limit: l, Cost: 10, ID: "r", Reserve: time.Hour, Durability: durability}); err != nil {
 				t.Fatal(err)

@@ -17,7 +17,7 @@ import (
 func TestRefundDoesNotAffectOpenReservation(t *testing.T) {
 	for _, l := range []bucket.Limit{{Burst: 1000}, {Burst: 1000, Per: time.Hour, Window: bucket.Fixed}, {Tokens: 1, Per: time.Hour, Burst: 1000}} {
 		for _, steps := range []string{"RCU", "CRU", "RCMU", "CRMU", "RMCU", "RCUM", "RCUCU", "RCMUCMU", "RCCMUU"} {
-			s, other := storeOf(t, StoreConfig{Partitions: 1}), storeOf(t, StoreConfig{Partitions: 1})
+			s, other := storeOf(t, Config{Partitions: 1}), storeOf(t, Config{Partitions: 1})
 			other.Freeze(0)
 			check := func(n uint64) *bucket.Request { return &bucket.Request{Key: "k", Limit: l, Cost: 3, ID: fmt.Sprint(n)} }
 			var charged, refunded uint64
@@ -54,7 +54,7 @@ func TestSettledAndRefundedExactly(t *testing.T) {
 	limits := []bucket.Limit{{Tokens: 100, Per: time.Second, Burst: 50}, {Burst: 200}, {Burst: 60, Per: time.Second, Window: bucket.Fixed}}
 	checkMany(t, 5, func(rt *rapid.T) {
 		l := rapid.SampledFrom(limits).Draw(rt, "limit")
-		s, other := storeOf(t, StoreConfig{Partitions: 1}), storeOf(t, StoreConfig{Partitions: 1})
+		s, other := storeOf(t, Config{Partitions: 1}), storeOf(t, Config{Partitions: 1})
 		other.Freeze(0)
 		type taken struct {
 			bucket.Request

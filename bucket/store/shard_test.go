@@ -212,7 +212,7 @@ func TestLogIsBounded(t *testing.T) {
 
 func TestPartitionsInOneShardAreIsolated(t *testing.T) {
 	for _, parts := range []int{1, 2, 1000, 1024, 1025, 3000, 16384, 65535, 65536} {
-		s := storeOf(t, StoreConfig{Partitions: parts})
+		s := storeOf(t, Config{Partitions: parts})
 		if got := len(s.table.shards); got < min(parts, defaultShards/2) || got > max(2*defaultShards-1, parts>>maxWidth+1) {
 			t.Errorf("%d partitions have %d shards", parts, got)
 		}
@@ -260,7 +260,7 @@ func TestShardCountGrowsWithMaxKeys(t *testing.T) {
 		{100_000_000, 1024, 100_000_000/1024 + 1}, // there are no more shards than partitions
 		{1_000_000_000, 65536, 1_000_000_000/65536 + 1},
 	} {
-		s := storeOf(t, StoreConfig{Partitions: c.parts, MaxKeys: c.keys})
+		s := storeOf(t, Config{Partitions: c.parts, MaxKeys: c.keys})
 		if got := c.keys / len(s.table.shards); got > c.most {
 			t.Errorf("%d keys of %d partitions are %d in a shard, want at most %d", c.keys, c.parts, got, c.most)
 		}

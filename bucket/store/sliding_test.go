@@ -22,7 +22,7 @@ type timedKey struct {
 	limit bucket.Limit
 	ids   int
 
-	rejected int // calls of OnQuotaRefused
+	rejected int // calls of OnQuotaRejected
 }
 
 func newTimedKey(t rapid.TB, limit string) *timedKey {
@@ -39,7 +39,7 @@ func (k *timedKey) must(err error) {
 }
 
 func (k *timedKey) newStore(maxKeys int) *store.Store {
-	s, err := store.NewStore(store.StoreConfig{Partitions: 1, MaxKeys: maxKeys, OnQuotaRefused: func(bucket.Limit) { k.rejected++ }})
+	s, err := store.New(store.Config{Partitions: 1, MaxKeys: maxKeys, OnQuotaRejected: func(bucket.Limit) { k.rejected++ }})
 	k.must(err)
 	s.Track(true)
 	return s

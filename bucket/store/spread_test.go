@@ -12,7 +12,7 @@ import (
 func TestFewProbesWithSomePartitions(t *testing.T) {
 	const keys = 3000
 	for _, parts := range [][]int{{0}, {15}, {7, 8}, {1, 2, 6, 9, 14}, {0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15}} {
-		s := storeOf(t, StoreConfig{})
+		s := storeOf(t, Config{})
 		for i := range keys {
 			if _, err := s.Take(0, parts[i%len(parts)], &bucket.Request{Key: fmt.Sprint("key ", i), Limit: bucket.Limit{Burst: 5}, Cost: 1}); err != nil {
 				t.Fatal(err)

@@ -15,8 +15,8 @@ import (
 	"github.com/noriahq/noria/bucket/internal/steps"
 )
 
-// StoreConfig is the configuration of a Store. The zero value is ready to use.
-type StoreConfig struct {
+// Config is the configuration of a Store. The zero value is ready to use.
+type Config struct {
 	// Partitions is the partition count, 1 to 65,536. Default: 16,384. More partitions make each
 	// handoff smaller. Above 1,024, up to 16 share a lock, or fewer if MaxKeys exceeds 16 million.
 	Partitions int
@@ -39,9 +39,9 @@ type StoreConfig struct {
 	KeepQuotas bool
 
 	// OnQuotaDropped is called when a quota with spend is evicted or does not fit on import, and
-	// OnQuotaRefused when a request gets ErrFull because no quota or ban is evictable. Both may be
+	// OnQuotaRejected when a request gets ErrFull because no quota or ban is evictable. Both may be
 	// nil, are called concurrently, and must not block.
-	OnQuotaDropped, OnQuotaRefused func(bucket.Limit)
+	OnQuotaDropped, OnQuotaRejected func(bucket.Limit)
 
 	// LimitKeys bounds the buckets per limit. Default: 0, so only MaxKeys applies. A limit's
 	// further keys share one bucket, so inventing keys gains no tokens and evicts nobody.
@@ -103,7 +103,7 @@ type Store struct {
 	//   4. One of idCache.mu, coldMarks.mu, banCounts.mu, Top.mu and plans.idleMu.
 	//
 	// The lock plans.mu is taken under no other, and only plans.idleMu is taken under it. The
-	// callbacks of StoreConfig run under no lock.
+	// callbacks of Config run under no lock.
 
 	table        table
 	tracker      changeTracker
@@ -132,8 +132,8 @@ type Store struct {
 	capacity capacity // last, because it is large
 }
 
-// NewStore returns a Store that holds all partitions.
-func NewStore(c StoreConfig) (*Store, error) {
+// New returns a Store that holds all partitions.
+func New(c Config) (*Store, error) {
 	c.Partitions = cmp.Or(c.Partitions, 16384)
 	c.MaxKeys = cmp.Or(c.MaxKeys, 10_000_000)
 	c.maxIDs = cmp.Or(c.maxIDs, 65_536)
@@ -158,7 +158,7 @@ func NewStore(c StoreConfig) (*Store, error) {
 	}
 	width := widthFor(c.Partitions, c.MaxKeys)
 	n := (c.Partitions-1)>>width + 1
-	s := &Store{minTime: make([]bucket.Instant, n), onQuotaDropped: orNoop(c.OnQuotaDropped), onQuotaRejected: orNoop(c.OnQuotaRefused)}
+	s := &Store{minTime: make([]bucket.Instant, n), onQuotaDropped: orNoop(c.OnQuotaDropped), onQuotaRejected: orNoop(c.OnQuotaRejected)}
 	s.table = table{seed: maphash.MakeSeed(), parts: c.Partitions, width: width, shards: make([]shard, n)}
 	s.capacity = capacity{
 		plans: &s.plans, seed: s.table.seed, maxKeys: int64(c.MaxKeys), limitKeys: int64(c.LimitKeys), keepQuotas: c.KeepQuotas,

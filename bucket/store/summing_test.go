@@ -121,7 +121,7 @@ func TestRetryAfterEarlyRollbackCountsOnce(t *testing.T) {
 	for _, text := range []string{"quota 100", "quota 100 per day"} {
 		for _, id := range []string{"", "order 1"} {
 			r, by := &bucket.Request{Key: "k", Limit: mustParse(t, text), Cost: 1, Durability: bucket.Sync, ID: id}, Attempt{1, 1}
-			holder, other := storeOf(t, StoreConfig{Partitions: 1}), storeOf(t, StoreConfig{Partitions: 1})
+			holder, other := storeOf(t, Config{Partitions: 1}), storeOf(t, Config{Partitions: 1})
 			must(holder.Branch(0, 0, 2))
 			must(other.Branch(0, 0, 3))
 			_, err := other.TakeFor(0, []Item{{Request: r}}, by)

@@ -146,7 +146,7 @@ func syncKeysOf(s *Store, part int) (keys []string) {
 
 // Each admitted call is charged once, and no other is, if a merge leaves out the deposed holder's sync keys.
 func TestRetriesCountOnceAfterFailover(t *testing.T) {
-	newStore := func() *Store { return storeOf(t, StoreConfig{Partitions: 1}) }
+	newStore := func() *Store { return storeOf(t, Config{Partitions: 1}) }
 	for seed := range uint64(300) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			f, deposed, successor := &failover{T: t, rng: rand.New(rand.NewPCG(seed, 1))}, newStore(), newStore()
@@ -178,7 +178,7 @@ func TestRetriesCountOnceAfterFailover(t *testing.T) {
 // FreezeChanged lists the keys whose requests need confirmation, also if a former holder has admitted them.
 func TestSyncKeys(t *testing.T) {
 	const parts = 1 << 12 // so that some share a shard
-	s, quota, slots := storeOf(t, StoreConfig{Partitions: parts}), bucket.Limit{Burst: 9}, bucket.Limit{Window: bucket.Concurrency, Burst: 9}
+	s, quota, slots := storeOf(t, Config{Partitions: parts}), bucket.Limit{Burst: 9}, bucket.Limit{Window: bucket.Concurrency, Burst: 9}
 	take := func(part int, r bucket.Request) {
 		r.Cost = 1
 		if _, err := s.Take(0, part, &r); err != nil {
@@ -225,7 +225,7 @@ func TestSyncKeys(t *testing.T) {
 
 // A refilled bucket has nothing to replicate. Neither has an expired slot, although its hold remains.
 func TestIdleKeysHaveNoChange(t *testing.T) {
-	s := storeOf(t, StoreConfig{Partitions: 1})
+	s := storeOf(t, Config{Partitions: 1})
 	slot := bucket.Request{Key: "slot", ID: "1", Limit: bucket.Limit{Window: bucket.Concurrency, Burst: 1}, Cost: 1, Reserve: time.Second, Durability: bucket.Sync}
 	rate := bucket.Request{Key: "rate", Limit: bucket.Limit{Tokens: 1, Per: time.Second, Burst: 1}, Cost: 1}
 	if _, err := s.TakeAll(0, []Item{{Request: &slot}, {Request: &rate}}, true); err != nil {

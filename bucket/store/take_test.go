@@ -11,7 +11,7 @@ import (
 )
 
 func TestDenyAll(t *testing.T) {
-	s, err := NewStore(StoreConfig{Partitions: 1})
+	s, err := New(Config{Partitions: 1})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -48,7 +48,7 @@ func TestDenyAll(t *testing.T) {
 
 func TestTakeDoesNotAllocate(t *testing.T) {
 	testtier.SkipUnderRace(t)
-	s := storeOf(t, StoreConfig{Partitions: 16, maxIDs: 8})
+	s := storeOf(t, Config{Partitions: 16, maxIDs: 8})
 	rate := bucket.Limit{Tokens: 1000, Per: time.Second, Burst: 1000}
 	for _, c := range []struct {
 		name string
@@ -81,7 +81,7 @@ func TestTakeDoesNotAllocate(t *testing.T) {
 
 // The caller overwrites its buffer. Cached IDs, holds and the key's Debt must be unaffected.
 func TestStoreDoesNotRetainCallerStrings(t *testing.T) {
-	s := storeOf(t, StoreConfig{Partitions: 1})
+	s := storeOf(t, Config{Partitions: 1})
 	buffer := []byte("key id Europe/Berlin")
 	alias := func(from, to int) string { return unsafe.String(&buffer[from], to-from) }
 	r := bucket.Request{

@@ -12,7 +12,7 @@ import (
 
 func TestTopFindsHotKeysAmongNoise(t *testing.T) {
 	testtier.SkipUnderRace(t)
-	s := storeOf(t, StoreConfig{Partitions: 64})
+	s := storeOf(t, Config{Partitions: 64})
 	rnd := rand.New(rand.NewPCG(1, 2))
 	l := bucket.Limit{Tokens: 1000, Per: time.Second, Burst: 1000}
 	take := func(i int) {

@@ -12,7 +12,7 @@ import (
 // has a known spend of 30.
 func unknownStore(t *testing.T, l bucket.Limit) *Store {
 	t.Helper()
-	s, err := NewStore(StoreConfig{Partitions: 1, Epoch: time.Date(2026, 3, 5, 0, 0, 0, 0, time.UTC)})
+	s, err := New(Config{Partitions: 1, Epoch: time.Date(2026, 3, 5, 0, 0, 0, 0, time.UTC)})
 	if err != nil {
 		t.Fatal(err)
 	}

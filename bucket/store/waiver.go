@@ -71,9 +71,9 @@ func (xs *extraTable) refundWithWaiver(now bucket.Instant, i int, r *record, uni
 	units = min(units, most)
 	w, plan := xs.waiverOf(i, r), xs.plans.at(r.plan())
 	if w.Units == 0 {
-		return r.bucket.Give(now, plan, units)
+		return r.bucket.Credit(now, plan, units)
 	}
-	own := r.bucket.Give(now, plan, countedPart(units, most, first, w.Units))
+	own := r.bucket.Credit(now, plan, countedPart(units, most, first, w.Units))
 	paid := min(units-own, w.Units)
 	w.Units -= paid
 	xs.setWaiver(i, r, w)

@@ -103,7 +103,7 @@ func (s tierScenario) check(others int64, bug func(s *Store, r *record)) error {
 
 // storeWithWaivers returns a store with that many other waivers, and a copy of from unless it is nil.
 func storeWithWaivers(from *Store, now bucket.Instant, others int64) (*Store, error) {
-	to, err := NewStore(StoreConfig{Partitions: 1})
+	to, err := New(Config{Partitions: 1})
 	if err != nil {
 		return nil, err
 	}
@@ -217,7 +217,7 @@ func TestChangedLimit(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			s := storeOf(t, StoreConfig{})
+			s := storeOf(t, Config{})
 			if err := s.Charge(0, 0, &bucket.Request{Key: "k", Limit: parse(c.first), Cost: c.used}); err != nil {
 				t.Fatal(err)
 			}
@@ -232,7 +232,7 @@ func TestChangedLimit(t *testing.T) {
 }
 
 func TestLateCostsAreWaivedOnce(t *testing.T) {
-	s, now := storeOf(t, StoreConfig{}), bucket.Instant(0)
+	s, now := storeOf(t, Config{}), bucket.Instant(0)
 	minute := []bucket.Limit{{Tokens: 60, Per: time.Minute, Burst: 60}, {Tokens: 30, Per: time.Minute, Burst: 30}}
 	calls := 0
 	for range 3600 {
@@ -260,7 +260,7 @@ func TestLateCostsAreWaivedOnce(t *testing.T) {
 
 // A reservation from before the change returns waived tokens first. Otherwise each reservation would add a new burst.
 func TestReservationOfAnotherLimit(t *testing.T) {
-	s := storeOf(t, StoreConfig{})
+	s := storeOf(t, Config{})
 	large, small := bucket.Limit{Tokens: 1000, Per: day, Burst: 1000}, bucket.Limit{Tokens: 10, Per: day, Burst: 10}
 	for i := range 10 {
 		if _, err := s.Take(0, 0, &bucket.Request{Key: "k", Limit: large, Cost: 100, ID: fmt.Sprint(i), Reserve: time.Hour}); err != nil {
@@ -294,7 +294,7 @@ func TestWaiverSurvivesHandoff(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			for wait, want := range map[time.Duration]int64{0: 0, 50 * time.Second: 500, 100 * time.Second: 1000} {
-				s, to := storeOf(t, StoreConfig{Partitions: 1}), storeOf(t, StoreConfig{Partitions: 1})
+				s, to := storeOf(t, Config{Partitions: 1}), storeOf(t, Config{Partitions: 1})
 				take := func(s *Store, now bucket.Instant, l bucket.Limit, cost int64) bucket.Decision {
 					d, err := s.Take(now, 0, &bucket.Request{Key: "k", Limit: l, Cost: cost})
 					if err != nil {
@@ -325,7 +325,7 @@ func TestWaiverSurvivesHandoff(t *testing.T) {
 }
 
 func TestWaiversAreEvicted(t *testing.T) {
-	s := storeOf(t, StoreConfig{Partitions: 1, MaxKeys: 100})
+	s := storeOf(t, Config{Partitions: 1, MaxKeys: 100})
 	large, small := bucket.Limit{Tokens: 1, Per: time.Second, Burst: 1000}, bucket.Limit{Tokens: 1, Per: time.Second, Burst: 10}
 	lower := func(key string) bucket.Decision {
 		t.Helper()
@@ -364,7 +364,7 @@ func TestWaiversBeyondTheBound(t *testing.T) {
 		"Replace":      func(to *Store, all []State) error { return to.Replace(0, 0, all) },
 	} {
 		t.Run(name, func(t *testing.T) {
-			s := storeOf(t, StoreConfig{Partitions: 1})
+			s := storeOf(t, Config{Partitions: 1})
 			others := int64(maxExactWaivers)
 			if send != nil {
 				others = 0
@@ -386,7 +386,7 @@ func TestWaiversBeyondTheBound(t *testing.T) {
 			take(0, small, 1, "")
 			if send != nil {
 				all := s.Export(0, 0)
-				s, others = storeOf(t, StoreConfig{Partitions: 1}), maxExactWaivers
+				s, others = storeOf(t, Config{Partitions: 1}), maxExactWaivers
 				s.extras.waivers.Add(others)
 				for range 2 { // it arrives twice
 					if err := send(s, slices.Clone(all)); err != nil {

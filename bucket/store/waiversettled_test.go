@@ -72,13 +72,13 @@ func settledWhileLimitsChange(t *testing.T, others int64) {
 		{Tokens: 10, Per: time.Second, Burst: 200}, {Tokens: 10, Per: time.Second, Burst: 20}, {Tokens: 1, Per: time.Second, Burst: 50},
 	}
 	checkMany(t, 5, func(t *rapid.T) {
-		s, err := NewStore(StoreConfig{Partitions: 1})
+		s, err := New(Config{Partitions: 1})
 		if err != nil {
 			t.Fatal(err)
 		}
 		s.extras.waivers.Add(others)
 		all, now := playReservations(t, s, limits)
-		model, err := NewStore(StoreConfig{Partitions: 1})
+		model, err := New(Config{Partitions: 1})
 		if err != nil {
 			t.Fatal(err)
 		}

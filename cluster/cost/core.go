@@ -105,7 +105,7 @@ type Change struct {
 }
 
 // pace returns the throttled transfer rate in bytes per second.
-func (f Fleet) pace() int { return cmp.Or(f.Pace, 4<<20) }
+func (f Fleet) pace() int { return cmp.Or(f.MoveRate, 4<<20) }
 
 // recheckShare limits a recheck to 1/recheckShare of all partitions.
 const recheckShare = 16

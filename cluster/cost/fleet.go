@@ -23,7 +23,7 @@ type Fleet struct {
 	Active     float64 // keys checked, uniformly
 	KeyLen     int     // bytes
 	NameLen    int     // bytes per node name
-	Pace       int     // core.Config.MoveRate; 0 for its default
+	MoveRate   int     // core.Config.MoveRate; 0 for its default
 }
 
 // Auto returns a cluster of nodes with the role auto and enough capacity.

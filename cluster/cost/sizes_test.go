@@ -27,7 +27,7 @@ func TestMemoryBetweenCollections(t *testing.T) {
 	testtier.Slow(t)
 	const keys = 600_000
 	defer debug.SetGCPercent(debug.SetGCPercent(100))
-	s, err := store.NewStore(store.StoreConfig{Partitions: Ring})
+	s, err := store.New(store.Config{Partitions: Ring})
 	if err != nil {
 		t.Fatal(err)
 	}

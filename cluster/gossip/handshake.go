@@ -78,7 +78,7 @@ func (g *Gossip) serveHandshake(w *joinTransport, r io.Reader, conn net.Conn) {
 		return
 	}
 	own := g.localHandshake(w)
-	own.Knows = g.roster.knowsRun(request.Name)
+	own.Knows = g.roster.knowsIncarnation(request.Name)
 	if id, boot, err := parseName(request.Name); err == nil && request.Gossip == own.Gossip && id != g.config.ID {
 		g.addrConflicts.record(AddrConflict{ID: id, Boot: boot, Address: request.Gossip}, true, time.Now())
 	}
@@ -87,16 +87,16 @@ func (g *Gossip) serveHandshake(w *joinTransport, r io.Reader, conn net.Conn) {
 	}
 }
 
-// knowsRun reports whether the incarnation with the given name (see nameOf) is a member or is
+// knowsIncarnation reports whether the incarnation with the given name (see nameOf) is a member or is
 // missing.
-func (r *roster) knowsRun(name string) bool {
+func (r *roster) knowsIncarnation(name string) bool {
 	id, boot, err := parseName(name)
 	if err != nil {
 		return false
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	_, alive := r.findRun(id, boot)
+	_, alive := r.findIncarnation(id, boot)
 	gone, ok := r.missing[id]
 	return alive || ok && gone.Boot == boot
 }

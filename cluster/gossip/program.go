@@ -39,6 +39,6 @@ func (r *roster) isAlive(name string) bool {
 	id, boot, err := parseName(name)
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	_, alive := r.findRun(id, boot)
+	_, alive := r.findIncarnation(id, boot)
 	return err == nil && alive
 }

@@ -37,8 +37,8 @@ func newRoster(self string) *roster {
 	}
 }
 
-// findRun binary-searches r.alive. The caller holds mu.
-func (r *roster) findRun(id ring.Member, boot uint64) (i int, ok bool) {
+// findIncarnation binary-searches r.alive. The caller holds mu.
+func (r *roster) findIncarnation(id ring.Member, boot uint64) (i int, ok bool) {
 	return slices.BinarySearchFunc(r.alive, id, func(m *Member, id ring.Member) int {
 		return cmp.Or(cmp.Compare(m.ID, id), cmp.Compare(boot, m.Boot))
 	})
@@ -53,7 +53,7 @@ func (r *roster) put(name string, m Member) {
 
 func (r *roster) putLocked(name string, m Member) {
 	delete(r.hidden, name)
-	if i, ok := r.findRun(m.ID, m.Boot); ok {
+	if i, ok := r.findIncarnation(m.ID, m.Boot); ok {
 		beginsDrain := m.Draining && !r.alive[i].Draining
 		r.alive[i] = &m
 		if beginsDrain {
@@ -84,7 +84,7 @@ func (r *roster) hideReplacedBy(m *Member) {
 	})
 }
 
-func (r *roster) hiddenRuns() []Member {
+func (r *roster) hiddenIncarnations() []Member {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return slices.Collect(maps.Values(r.hidden))
@@ -107,7 +107,7 @@ func (g *Gossip) probeHidden(ctx context.Context) {
 			return
 		case <-g.roster.hasHidden:
 		}
-		for runs := g.roster.hiddenRuns(); len(runs) > 0 && ctx.Err() == nil; runs = g.roster.hiddenRuns() {
+		for runs := g.roster.hiddenIncarnations(); len(runs) > 0 && ctx.Err() == nil; runs = g.roster.hiddenIncarnations() {
 			for _, m := range runs {
 				if g.Probe(ctx, m) {
 					g.roster.unhide(nameOf(m.ID, m.Boot))
@@ -128,7 +128,7 @@ func (r *roster) drop(name string, now time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	delete(r.hidden, name)
-	i, ok := r.findRun(id, boot)
+	i, ok := r.findIncarnation(id, boot)
 	if !ok {
 		return
 	}
@@ -145,7 +145,7 @@ func (r *roster) drop(name string, now time.Time) {
 }
 
 func (r *roster) hasID(id ring.Member) bool {
-	i, _ := r.findRun(id, math.MaxUint64)
+	i, _ := r.findIncarnation(id, math.MaxUint64)
 	return i < len(r.alive) && r.alive[i].ID == id
 }
 

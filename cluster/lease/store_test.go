@@ -54,8 +54,8 @@ type storeFixture struct {
 func newStoreFixture(t *testing.T, limit string, cost int64) *storeFixture {
 	t.Helper()
 	l, err := bucket.ParseLimit(limit)
-	buckets, storeErr := store.NewStore(store.StoreConfig{Partitions: 1})
-	ideal, idealErr := store.NewStore(store.StoreConfig{Partitions: 1})
+	buckets, storeErr := store.New(store.Config{Partitions: 1})
+	ideal, idealErr := store.New(store.Config{Partitions: 1})
 	if err := errors.Join(err, storeErr, idealErr); err != nil {
 		t.Fatal(err)
 	}

@@ -27,7 +27,7 @@ type counter struct {
 
 func newCounter(t *testing.T, limit string) *counter {
 	t.Helper()
-	store, err := store.NewStore(store.StoreConfig{Partitions: 1})
+	store, err := store.New(store.Config{Partitions: 1})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -54,7 +54,7 @@ func slidingRequest(key int, cost int64) (int, *bucket.Request) {
 }
 
 func newSlidingStore(b *testing.B) *store.Store {
-	s, err := store.NewStore(store.StoreConfig{Partitions: slidingPartitions})
+	s, err := store.New(store.Config{Partitions: slidingPartitions})
 	if err != nil {
 		b.Fatal(err)
 	}

@@ -36,7 +36,7 @@ type fake struct {
 
 func newFake(t testing.TB) *fake {
 	t.Helper()
-	store, err := store.NewStore(store.StoreConfig{Partitions: 1})
+	store, err := store.New(store.Config{Partitions: 1})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -75,7 +75,7 @@ func byCallers(b *testing.B, check func() error) {
 }
 
 func benchNode(b *testing.B) string {
-	store, err := store.NewStore(store.StoreConfig{Partitions: 1})
+	store, err := store.New(store.Config{Partitions: 1})
 	if err != nil {
 		b.Fatal(err)
 	}

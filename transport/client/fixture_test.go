@@ -50,7 +50,7 @@ type node struct {
 
 func newFakeCluster(t *testing.T, addrs ...string) *fakeCluster {
 	t.Helper()
-	store, err := store.NewStore(store.StoreConfig{Partitions: 1})
+	store, err := store.New(store.Config{Partitions: 1})
 	if err != nil {
 		t.Fatal(err)
 	}

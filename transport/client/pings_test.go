@@ -31,7 +31,7 @@ func (c pingCounter) Read(p []byte) (int, error) {
 }
 
 func TestChecksCauseNoPings(t *testing.T) {
-	store, err := store.NewStore(store.StoreConfig{Partitions: 1})
+	store, err := store.New(store.Config{Partitions: 1})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -35,7 +35,7 @@ func (l *localLimiter) init() {
 	l.base = time.Now()
 	l.store = sync.OnceValue(func() *store.Store {
 		l.isUsed.Store(true)
-		return must(store.NewStore(store.StoreConfig{Partitions: localPartitions, MaxKeys: localKeys, Epoch: l.base}))
+		return must(store.New(store.Config{Partitions: localPartitions, MaxKeys: localKeys, Epoch: l.base}))
 	})
 }
 

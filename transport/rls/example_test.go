@@ -66,7 +66,7 @@ descriptors:
 		fmt.Println(err)
 		return
 	}
-	buckets, err := store.NewStore(store.StoreConfig{})
+	buckets, err := store.New(store.Config{})
 	if err != nil {
 		fmt.Println(err)
 		return

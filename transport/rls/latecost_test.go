@@ -205,7 +205,7 @@ func TestLateCostSurvivesDisconnect(t *testing.T) {
 
 func TestConfigCostsIsDefaultTiming(t *testing.T) {
 	for when, want := range map[string]int{"": 0, "before": 3, "after": 0} {
-		buckets, err := store.NewStore(store.StoreConfig{})
+		buckets, err := store.New(store.Config{})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -59,7 +59,7 @@ func TestModel(t *testing.T) {
 			fmt.Fprintf(&text, "- {key: %s, shadow_mode: %v, rate_limit: {unit: year, requests_per_unit: %d}}\n",
 				name, name[0] == 's', m.limits[name])
 		}
-		buckets, err := store.NewStore(store.StoreConfig{})
+		buckets, err := store.New(store.Config{})
 		if err != nil {
 			t.Fatal(err)
 		}

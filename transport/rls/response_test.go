@@ -133,7 +133,7 @@ func TestHeaderNames(t *testing.T) {
 		"RateLimit-Limit RateLimit-Remaining RateLimit-Reset":                  {Brief: true},
 		"": {Off: true},
 	} {
-		buckets, err := store.NewStore(store.StoreConfig{})
+		buckets, err := store.New(store.Config{})
 		if err != nil {
 			t.Fatal(err)
 		}

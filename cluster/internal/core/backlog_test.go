@@ -54,7 +54,7 @@ func newLoadedCluster(t *testing.T, seed uint64, ids ...ring.Member) *loadedClus
 func (tc *loadedCluster) start(id ring.Member, founder bool) *Core {
 	tc.t.Helper()
 	newStore := func() *store.Store {
-		s, err := store.NewStore(store.StoreConfig{Partitions: loadedPartitions})
+		s, err := store.New(store.Config{Partitions: loadedPartitions})
 		if err != nil {
 			tc.t.Fatal(err)
 		}

@@ -122,7 +122,7 @@ func (c Config) newSaved() *store.Store {
 		return c.NewSaved()
 	}
 	keys, reservations := c.Replicas.Capacity()
-	s, _ := store.NewStore(store.StoreConfig{Partitions: c.Partitions, MaxKeys: keys, MaxReservations: reservations, Epoch: c.Epoch})
+	s, _ := store.New(store.Config{Partitions: c.Partitions, MaxKeys: keys, MaxReservations: reservations, Epoch: c.Epoch})
 	return s // Replicas has the same settings, so they are valid
 }
 

@@ -115,7 +115,7 @@ func New(c Config) (*Core, error) {
 	n.saved = savedStore{config: &n.Config, parts: n.parts, isPersistent: c.Saved != nil}
 	n.roster = quorum.NewTable(quorum.Config{
 		Self: quorum.Peer{ID: c.Self, Boot: c.Boot, Gateway: c.Gateway}, Durable: c.Journal != nil, Save: c.SaveVoters,
-		Fence: n.Fence, MaxFence: c.maxFence(), GatewayHeartbeat: n.GatewayHeartbeat, Forget: c.ForgetAfter,
+		Fence: n.Fence, MaxFence: c.maxFence(), GatewayHeartbeat: n.GatewayHeartbeat, ForgetAfter: c.ForgetAfter,
 	})
 	n.voters, n.agreement = n.roster.Electorate(), quorum.NewAgreement(n.roster)
 	n.shutdown = quorum.NewShutdown(n.agreement)

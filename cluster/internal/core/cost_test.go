@@ -84,7 +84,7 @@ func TestCostModelPredictsJoinAndLeave(t *testing.T) {
 func TestCostModelPredictsJoinDuration(t *testing.T) {
 	testtier.Long(t)
 	for _, f := range []cost.Fleet{
-		{Holders: 3, Keys: 100_000, Pace: 256 << 10}, {Holders: 9, Keys: 250_000, Pace: 256 << 10},
+		{Holders: 3, Keys: 100_000, MoveRate: 256 << 10}, {Holders: 9, Keys: 250_000, MoveRate: 256 << 10},
 	} {
 		t.Run(fmt.Sprintf("%d holders, %v keys", f.Holders, f.Keys), func(t *testing.T) {
 			f.Partitions, f.KeyLen = cost.Ring, len("user:00000000")

@@ -62,7 +62,7 @@ func newCostCluster(t *testing.T, f cost.Fleet) *costCluster {
 	}
 	tc := &costCluster{
 		t: t, rng: rand.New(rand.NewPCG(1, 2)), now: bucket.Instant(time.Second), parts: f.Partitions, build: b,
-		pace: cmp.Or(f.Pace, 1<<30), due: map[bucket.Instant][]func(){},
+		pace: cmp.Or(f.MoveRate, 1<<30), due: map[bucket.Instant][]func(){},
 	}
 	for i := range f.Nodes() {
 		tc.addNode(i >= f.Holders)
@@ -81,7 +81,7 @@ func (tc *costCluster) addNode(gateway bool) *costNode {
 	n := &costNode{id: ring.Member(fmt.Sprintf("node-%03d", len(tc.nodes))), gateway: gateway}
 	stores := [2]*store.Store{}
 	for i := range stores {
-		s, err := store.NewStore(store.StoreConfig{Partitions: tc.parts})
+		s, err := store.New(store.Config{Partitions: tc.parts})
 		if err != nil {
 			tc.t.Fatal(err)
 		}

@@ -162,14 +162,14 @@ func (r *reader) partitions() []ring.Partition {
 // maxAbsentMillis caps Incarnation.For at a year.
 const maxAbsentMillis = 366 * 24 * 3600 * 1000
 
-func (r *reader) runs() []Incarnation {
+func (r *reader) incarnations() []Incarnation {
 	return readList(r, 3, func(inc *Incarnation) {
 		inc.ID, inc.Boot = ring.Member(r.text(ring.MaxMember)), r.uint()
 		inc.For = time.Duration(min(r.uint(), maxAbsentMillis)) * time.Millisecond
 	})
 }
 
-func (r *reader) places() []PartitionInfo {
+func (r *reader) partitionInfos() []PartitionInfo {
 	last := ring.Partition(0)
 	var names []ring.Member
 	return readList(r, 5, func(p *PartitionInfo) {

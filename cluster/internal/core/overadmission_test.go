@@ -13,7 +13,7 @@ import (
 func newUnjoinedCore(t *testing.T) *Core {
 	t.Helper()
 	newStore := func() *store.Store {
-		s, err := store.NewStore(store.StoreConfig{Partitions: 1})
+		s, err := store.New(store.Config{Partitions: 1})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -128,7 +128,7 @@ func TestLostSettlementAtNextHeir(t *testing.T) {
 func TestFullHeirDoesNotConfirm(t *testing.T) {
 	tc := newTestCluster(t, "a", "b")
 	a := tc.cores["a"]
-	small, err := store.NewStore(store.StoreConfig{Partitions: simPartitions, MaxReservations: 1})
+	small, err := store.New(store.Config{Partitions: simPartitions, MaxReservations: 1})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -161,7 +161,7 @@ func (s *sim) stopNode(n *simNode, refuses bool) {
 }
 
 func simStore() *store.Store {
-	s, err := store.NewStore(store.StoreConfig{Partitions: simPartitions})
+	s, err := store.New(store.Config{Partitions: simPartitions})
 	if err != nil {
 		panic(err)
 	}

@@ -42,7 +42,7 @@ func (d *Decoder) ReadRecord(b []byte) (*Message, error) {
 	r.parcels, r.changes = &d.scratch.parcels, &d.scratch.changes
 	m.Kind, m.Boot, m.Epoch, m.Round = Kind(r.byte()), r.uint(), r.uint(), r.uint()
 	m.Wanted = r.partitions()
-	m.MissingVoters, m.Exited, m.MissingNonVoters = r.runs(), r.runs(), r.runs()
+	m.MissingVoters, m.Exited, m.MissingNonVoters = r.incarnations(), r.incarnations(), r.incarnations()
 	m.Parts = r.parcels.take(r.count(8))
 	for i := range m.Parts {
 		r.parcel(&m.Parts[i])

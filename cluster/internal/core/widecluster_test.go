@@ -29,7 +29,7 @@ func newWideCluster(t testing.TB, partitions int, ids ...ring.Member) *wideClust
 		config := Config{Self: id, Boot: 1, MayBootstrap: true, Encodes: true, Partitions: partitions}
 		for _, buckets := range []**store.Store{&config.Store, &config.Replicas} {
 			var err error
-			if *buckets, err = store.NewStore(store.StoreConfig{Partitions: partitions}); err != nil {
+			if *buckets, err = store.New(store.Config{Partitions: partitions}); err != nil {
 				t.Fatal(err)
 			}
 		}

@@ -97,8 +97,8 @@ func appendIncarnations(b []byte, incarnations []Incarnation) []byte {
 	return b
 }
 
-// appendPlaces encodes PartitionInfos, with a dictionary of holder names.
-func appendPlaces(b []byte, places []PartitionInfo) []byte {
+// appendPartitionInfos encodes PartitionInfos, with a dictionary of holder names.
+func appendPartitionInfos(b []byte, places []PartitionInfo) []byte {
 	b = binary.AppendUvarint(b, uint64(len(places)))
 	names := map[ring.Member]int{}
 	last := ring.Partition(0)

@@ -42,7 +42,7 @@ func must[T any](value T, err error) T {
 }
 
 func newFixture(t *testing.T) *fixture {
-	f, began := &fixture{t: t, store: must(store.NewStore(store.StoreConfig{Partitions: 1})), holder: "b", term: 1}, time.Now()
+	f, began := &fixture{t: t, store: must(store.New(store.Config{Partitions: 1})), holder: "b", term: 1}, time.Now()
 	now := func() bucket.Instant { return bucket.Instant(time.Since(began)) }
 	f.directory = must(peers.New(peers.Config{
 		Self: "b", Ring: ring.Params{Partitions: 64}, Now: now,

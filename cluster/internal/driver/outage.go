@@ -14,7 +14,7 @@ type Outage struct {
 	since  atomic.Int64 // start Instant plus 1; 0 if none
 	voters atomic.Int64
 
-	isJoining, isHalved, isCertain atomic.Bool
+	isJoining, isEvenSplit, isCertain atomic.Bool
 
 	fencedAt bucket.Instant // when a joining node would have stopped, had it been a voter; guarded by Driver.mu
 }
@@ -28,7 +28,7 @@ func (d *Driver) updateOutage(c *core.Core, now bucket.Instant) {
 	}
 	o.isJoining.Store(!c.IsAdmitted())
 	o.voters.Store(int64(c.Size()))
-	o.isHalved.Store(!decides && c.IsEvenSplit(now))
+	o.isEvenSplit.Store(!decides && c.IsEvenSplit(now))
 	if decides {
 		o.since.Store(0)
 	} else {
@@ -60,7 +60,7 @@ func (o *Outage) Voters() int64 { return o.voters.Load() }
 func (o *Outage) IsJoining() bool { return o.isJoining.Load() }
 
 // IsEvenSplit reports whether this node sees exactly half of the holders, so that the other half does not decide either.
-func (o *Outage) IsEvenSplit() bool { return o.isHalved.Load() }
+func (o *Outage) IsEvenSplit() bool { return o.isEvenSplit.Load() }
 
 // IsCertain reports whether this node knows that it has no quorum, so that checks need not wait. It
 // is false at a node that stalled and is about to get its quorum back.

@@ -64,7 +64,7 @@ type candidate struct {
 }
 
 func newCandidate() *candidate {
-	store := func() *store.Store { return must(store.NewStore(store.StoreConfig{Partitions: 1})) }
+	store := func() *store.Store { return must(store.New(store.Config{Partitions: 1})) }
 	state := must(core.New(core.Config{Self: "m", Boot: 'm', Gateway: true, Store: store(), Replicas: store(), Partitions: 1}))
 	c := &candidate{gossip: must(gossip.New(gossip.Config{ID: "m", Boot: 'm', PeerAddr: "127.0.0.1:1", Gateway: true, Candidate: true}))}
 	c.Election = New(Config{

@@ -30,7 +30,7 @@ func (p *recordingPeer) Send(req *protocol.Request) {
 func TestResignationFollowsWatermarksOfAllPartitions(t *testing.T) {
 	const partitions, large = 16384, 1 << 46
 	newStore := func() *store.Store {
-		s, err := store.NewStore(store.StoreConfig{Partitions: partitions})
+		s, err := store.New(store.Config{Partitions: partitions})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -38,7 +38,7 @@ func (silentPeer) Send(req *protocol.Request) { req.Done(protocol.ErrPeerLost) }
 
 func withNode(t *testing.T, text string, test func(*testing.T, *node)) {
 	synctest.Test(t, func(t *testing.T) {
-		store, storeErr := store.NewStore(store.StoreConfig{Partitions: 1})
+		store, storeErr := store.New(store.Config{Partitions: 1})
 		directory, err := peers.New(peers.Config{})
 		if err = errors.Join(storeErr, err); err != nil {
 			t.Fatal(err)
@@ -272,7 +272,7 @@ func TestOneFinalDenialSuffices(t *testing.T) {
 // A hold that an earlier holder granted also makes a denial provisional, until its check ends.
 func TestImportedHold(t *testing.T) {
 	withNode(t, "quota 1", func(t *testing.T, n *node) {
-		earlier, err := store.NewStore(store.StoreConfig{Partitions: 1})
+		earlier, err := store.New(store.Config{Partitions: 1})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -169,7 +169,7 @@ func TestHandOverNeedsStayingMember(t *testing.T) {
 // votingCore returns the core of member 0 in a cluster that has a quorum at the returned time.
 func votingCore(size int) (_ *core.Core, now bucket.Instant) {
 	const partitions = 64
-	newStore := func() *store.Store { return orPanic(store.NewStore(store.StoreConfig{Partitions: partitions})) }
+	newStore := func() *store.Store { return orPanic(store.New(store.Config{Partitions: partitions})) }
 	var ids []ring.Member
 	var view core.View
 	cores := map[ring.Member]*core.Core{}

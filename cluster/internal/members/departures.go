@@ -22,8 +22,8 @@ type departures struct {
 	probes *probes
 	links  *links
 
-	mu    sync.Mutex
-	byRun map[core.Incarnation]*departure // guarded by mu
+	mu            sync.Mutex
+	byIncarnation map[core.Incarnation]*departure // guarded by mu
 }
 
 type departure struct {
@@ -47,7 +47,7 @@ func (d *Detector) reviewDepartures(ctx context.Context) {
 		return
 	}
 	d.probes.gossip.Rejoin(ctx)
-	isNew := func(m gossip.Member) bool { return d.probes.byRun(runOf(&m)) == nil }
+	isNew := func(m gossip.Member) bool { return d.probes.byIncarnation(incarnationOf(&m)) == nil }
 	if ctx.Err() == nil && !slices.ContainsFunc(d.probes.gossip.Members(), isNew) { // otherwise the view must change first
 		d.exits.add(exited...)
 	}
@@ -61,9 +61,9 @@ func (d *departures) track(next []gossip.Member, now time.Time) {
 	current := d.probes.all()
 	for was, is := range gossip.PairByID(current, next) {
 		if is >= 0 {
-			delete(d.byRun, runOf(&next[is]))
+			delete(d.byIncarnation, incarnationOf(&next[is]))
 		} else if m := &current[was]; !m.Gateway || d.probes.isHolder() { // holders tell the gateways, which are many
-			d.byRun[runOf(m)] = &departure{member: *m, via: d.links.relayOf(m), leftAt: now}
+			d.byIncarnation[incarnationOf(m)] = &departure{member: *m, via: d.links.relayOf(m), leftAt: now}
 		}
 	}
 }
@@ -72,7 +72,7 @@ func (d *departures) remove(exited Incarnations) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for inc := range exited {
-		delete(d.byRun, inc)
+		delete(d.byIncarnation, inc)
 	}
 }
 
@@ -80,7 +80,7 @@ func (d *departures) remove(exited Incarnations) {
 func (d *departures) relayOf(m *gossip.Member) protocol.Endpoint {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if e := d.byRun[runOf(m)]; e != nil && d.probes.byID(e.via.ID) != nil {
+	if e := d.byIncarnation[incarnationOf(m)]; e != nil && d.probes.byID(e.via.ID) != nil {
 		return e.via
 	}
 	return d.links.relayOf(m)
@@ -91,11 +91,11 @@ func (d *departures) relayOf(m *gossip.Member) protocol.Endpoint {
 func (d *departures) takeDue(absent Incarnations, now time.Time) (members []gossip.Member) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	maps.DeleteFunc(d.byRun, func(_ core.Incarnation, e *departure) bool {
+	maps.DeleteFunc(d.byIncarnation, func(_ core.Incarnation, e *departure) bool {
 		return now.Sub(e.leftAt) > keepFormer && !absent.Has(&e.member)
 	})
 	var holders, gateways []*departure
-	for _, e := range slices.SortedFunc(maps.Values(d.byRun), func(a, b *departure) int { return a.probedAt.Compare(b.probedAt) }) {
+	for _, e := range slices.SortedFunc(maps.Values(d.byIncarnation), func(a, b *departure) int { return a.probedAt.Compare(b.probedAt) }) {
 		switch {
 		case e.hasExited || !absent.Has(&e.member) || now.Sub(e.probedAt) < d.probes.scale(time.Second/2):
 		case e.member.Gateway:
@@ -114,7 +114,7 @@ func (d *departures) takeDue(absent Incarnations, now time.Time) (members []goss
 func (d *departures) onExit(m *gossip.Member) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if e := d.byRun[runOf(m)]; e != nil {
+	if e := d.byIncarnation[incarnationOf(m)]; e != nil {
 		e.hasExited = true
 	}
 }
@@ -122,7 +122,7 @@ func (d *departures) onExit(m *gossip.Member) {
 func (d *departures) exitedAmong(absent Incarnations) (members []*gossip.Member) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	for _, e := range d.byRun {
+	for _, e := range d.byIncarnation {
 		if e.hasExited && absent.Has(&e.member) {
 			members = append(members, &e.member)
 		}
@@ -135,7 +135,7 @@ func (d *departures) exitedAmong(absent Incarnations) (members []*gossip.Member)
 func (d *departures) leavers(now time.Time) (members []gossip.Member) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	for _, e := range d.byRun {
+	for _, e := range d.byIncarnation {
 		if e.member.Draining && d.probes.isBetweenHolders(&e.member) && now.Sub(e.leftAt) <= timing.MinDetection {
 			members = append(members, e.member)
 		}

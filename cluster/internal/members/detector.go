@@ -79,22 +79,22 @@ type Detector struct {
 func NewDetector(c DetectorConfig) *Detector {
 	d := &Detector{config: c, changed: make(chan struct{}, 1)}
 	relayer, _ := c.Transport.(protocol.Relayer)
-	d.probes = probes{self: c.Self, greeter: c.Transport, relayer: relayer, isFailing: d.links.isFailing}
+	d.probes = probes{self: c.Self, handshaker: c.Transport, relayer: relayer, isFailing: d.links.isFailing}
 	d.exits = exits{
 		probes: &d.probes, tasks: &d.tasks, changed: d.changed, relayOf: d.departed.relayOf,
 		examined: Incarnations{}, exited: Incarnations{}, dropped: map[core.Incarnation]time.Time{},
 	}
 	d.links = links{
-		probes: &d.probes, tasks: &d.tasks, changed: d.changed, isSlow: c.IsSlow, log: c.Log, byRun: map[core.Incarnation]*link{},
+		probes: &d.probes, tasks: &d.tasks, changed: d.changed, isSlow: c.IsSlow, log: c.Log, byIncarnation: map[core.Incarnation]*link{},
 		onAlive: func(m *gossip.Member) {
 			d.exits.withdraw(m)
 			d.silences.onResponse(m)
 		},
 	}
-	d.listings = listings{probes: &d.probes, byRun: map[core.Incarnation]*listing{}}
-	d.departed = departures{probes: &d.probes, links: &d.links, byRun: map[core.Incarnation]*departure{}}
+	d.listings = listings{probes: &d.probes, byIncarnation: map[core.Incarnation]*listing{}}
+	d.departed = departures{probes: &d.probes, links: &d.links, byIncarnation: map[core.Incarnation]*departure{}}
 	d.grace = gracePeriods{core: c.Core, changed: d.changed}
-	d.silences = silences{probes: &d.probes, links: &d.links, tasks: &d.tasks, core: c.Core, changed: d.changed, byRun: map[core.Incarnation]*silence{}}
+	d.silences = silences{probes: &d.probes, links: &d.links, tasks: &d.tasks, core: c.Core, changed: d.changed, byIncarnation: map[core.Incarnation]*silence{}}
 	return d
 }
 
@@ -157,7 +157,7 @@ func (d *Detector) OnError(m *gossip.Member, err error) {
 // OnDisconnect probes m if it is a holder. The next failed request may come too late: a gateway
 // sends one heartbeat per second, and by then a killed pod's address is silent, which proves nothing.
 func (d *Detector) OnDisconnect(m *gossip.Member) {
-	if current := d.probes.byRun(runOf(m)); current != nil && !current.Gateway {
+	if current := d.probes.byIncarnation(incarnationOf(m)); current != nil && !current.Gateway {
 		d.exits.suspect(current)
 	}
 }
@@ -225,11 +225,13 @@ type Incarnations map[core.Incarnation]struct{}
 
 // Has reports whether r has this incarnation of m.
 func (r Incarnations) Has(m *gossip.Member) bool {
-	_, ok := r[runOf(m)]
+	_, ok := r[incarnationOf(m)]
 	return ok
 }
 
-func runOf(m *gossip.Member) core.Incarnation { return core.Incarnation{ID: m.ID, Boot: m.Boot} }
+func incarnationOf(m *gossip.Member) core.Incarnation {
+	return core.Incarnation{ID: m.ID, Boot: m.Boot}
+}
 
 // tasks starts goroutines as children of Detector.Run.
 type tasks struct {

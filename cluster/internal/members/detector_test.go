@@ -341,7 +341,7 @@ func TestExitTogetherWithRelay(t *testing.T) {
 	for rounds, expected := range map[int]bool{1: true, minRounds: false} {
 		synctest.Test(t, func(t *testing.T) {
 			w := newFixture(t, ports{rejects, open, drops})
-			for w.links.state(runOf(w.b)).rounds < rounds {
+			for w.links.state(incarnationOf(w.b)).rounds < rounds {
 				w.failFor(10*time.Millisecond, syscall.ECONNREFUSED)
 			}
 			w.set(ports{rejects, breaks, drops})

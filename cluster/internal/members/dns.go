@@ -48,9 +48,9 @@ type listings struct {
 
 	isUncapped atomic.Bool // a result has had more than cloudMapRecords
 
-	mu       sync.Mutex
-	byRun    map[core.Incarnation]*listing // guarded by mu
-	resultAt time.Time                     // the time of the last result; guarded by mu
+	mu            sync.Mutex
+	byIncarnation map[core.Incarnation]*listing // guarded by mu
+	resultAt      time.Time                     // the time of the last result; guarded by mu
 }
 
 // Find calls DetectorConfig.Find, which must be set, and records its result.
@@ -83,11 +83,11 @@ func (l *listings) track(members []gossip.Member, now time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for i := range members {
-		inc := runOf(&members[i])
-		e := l.byRun[inc]
+		inc := incarnationOf(&members[i])
+		e := l.byIncarnation[inc]
 		if e == nil {
 			e = &listing{joined: now}
-			l.byRun[inc] = e
+			l.byIncarnation[inc] = e
 		}
 		if e.isReported { // the evidence was wrong, so DNS has to list the member again before it counts
 			*e = listing{joined: now}
@@ -100,8 +100,8 @@ func (l *listings) track(members []gossip.Member, now time.Time) {
 func (l *listings) prune(absent Incarnations, now time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	maps.DeleteFunc(l.byRun, func(inc core.Incarnation, e *listing) bool {
-		if e.left.IsZero() && l.probes.byRun(inc) == nil {
+	maps.DeleteFunc(l.byIncarnation, func(inc core.Incarnation, e *listing) bool {
+		if e.left.IsZero() && l.probes.byIncarnation(inc) == nil {
 			e.left = now
 		}
 		return !e.left.IsZero() && now.Sub(e.left) > keepFormer && !absent.Has(&e.member)
@@ -145,7 +145,7 @@ func (l *listings) record(addrs []string, err error, now time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.resultAt = now
-	for _, e := range l.byRun {
+	for _, e := range l.byIncarnation {
 		switch {
 		case isListed[e.member.Gossip]:
 			e.wasListed, e.unlisted = true, time.Time{}
@@ -161,7 +161,7 @@ func (l *listings) record(addrs []string, err error, now time.Time) {
 func (l *listings) needsResult(absent Incarnations, now time.Time) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	for _, e := range l.byRun {
+	for _, e := range l.byIncarnation {
 		isMissed := e.isMissed(absent)
 		isWatched := isMissed && now.Sub(e.left) < watchAbsent || !e.wasListed && now.Sub(e.joined) < watchJoined
 		if isMissed && !e.unlisted.IsZero() || isWatched && e.member.ID != l.probes.self && l.probes.isBetweenHolders(&e.member) {
@@ -181,7 +181,7 @@ func (e *listing) isMissed(absent Incarnations) bool {
 func (l *listings) takeUnlisted(absent Incarnations) (members []gossip.Member) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	for _, e := range l.byRun {
+	for _, e := range l.byIncarnation {
 		if !e.isProbing && e.isMissed(absent) && l.isUnlisted(e) && len(members) < maxUnlisted {
 			e.isProbing, members = true, append(members, e.member)
 		}
@@ -198,7 +198,7 @@ func (l *listings) isUnlisted(e *listing) bool {
 func (l *listings) onProbed(m *gossip.Member, mayBeAlive bool) (hasExited bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	e := l.byRun[runOf(m)]
+	e := l.byIncarnation[incarnationOf(m)]
 	if e == nil {
 		return false
 	}

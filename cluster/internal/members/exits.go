@@ -73,7 +73,7 @@ func (e *exits) recheck() {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	for inc := range e.exited {
-		if m := e.probes.byRun(inc); m != nil {
+		if m := e.probes.byIncarnation(inc); m != nil {
 			e.verify(m)
 		}
 	}
@@ -94,9 +94,9 @@ func (e *exits) examine(m *gossip.Member, f func(context.Context)) {
 		f(ctx)
 		e.mu.Lock()
 		defer e.mu.Unlock()
-		delete(e.examined, runOf(m))
+		delete(e.examined, incarnationOf(m))
 	}) {
-		e.examined[runOf(m)] = struct{}{}
+		e.examined[incarnationOf(m)] = struct{}{}
 	}
 }
 
@@ -104,7 +104,7 @@ func (e *exits) add(members ...*gossip.Member) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	for _, m := range members {
-		e.exited[runOf(m)] = struct{}{}
+		e.exited[incarnationOf(m)] = struct{}{}
 	}
 	wait.Signal(e.changed)
 }
@@ -113,7 +113,7 @@ func (e *exits) withdraw(m *gossip.Member) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if e.exited.Has(m) {
-		delete(e.exited, runOf(m))
+		delete(e.exited, incarnationOf(m))
 		wait.Signal(e.changed)
 	}
 }
@@ -126,7 +126,7 @@ func (e *exits) collect(now time.Time) Incarnations {
 	for inc, at := range e.dropped {
 		if now.Sub(at) > keepFormer {
 			delete(e.dropped, inc)
-		} else if m := e.probes.byRun(inc); m != nil {
+		} else if m := e.probes.byIncarnation(inc); m != nil {
 			delete(e.dropped, inc)
 			e.exited[inc] = struct{}{}
 			e.verify(m)
@@ -134,7 +134,7 @@ func (e *exits) collect(now time.Time) Incarnations {
 	}
 	all := maps.Clone(e.exited)
 	for inc := range all {
-		if e.probes.byRun(inc) == nil {
+		if e.probes.byIncarnation(inc) == nil {
 			delete(e.exited, inc)
 			e.dropped[inc] = now
 		}

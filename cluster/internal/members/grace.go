@@ -40,10 +40,10 @@ func (r *gracePeriods) extend(gossiped, inView []gossip.Member, now time.Time) [
 			continue
 		}
 		dropped := &inView[was]
-		since := cmp.Or(before[runOf(dropped)], now)
+		since := cmp.Or(before[incarnationOf(dropped)], now)
 		isLeavingGateway := dropped.Draining && dropped.Gateway
 		if !isLeavingGateway && now.Sub(since) < timing.MaxGracePeriod && r.core.IsResponsive(dropped.ID) {
-			r.since[runOf(dropped)], all = since, append(all, *dropped)
+			r.since[incarnationOf(dropped)], all = since, append(all, *dropped)
 		}
 	}
 	if len(r.since) > 0 {

@@ -101,32 +101,32 @@ type links struct {
 	isSlow  func(ring.Member) bool
 	log     *slog.Logger
 
-	mu    sync.Mutex
-	byRun map[core.Incarnation]*link // each has a goroutine in monitor; guarded by mu
+	mu            sync.Mutex
+	byIncarnation map[core.Incarnation]*link // each has a goroutine in monitor; guarded by mu
 }
 
 func (l *links) suspect(m *gossip.Member, hasDisconnected bool) {
-	inc := runOf(m)
+	inc := incarnationOf(m)
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	switch k := l.byRun[inc]; {
+	switch k := l.byIncarnation[inc]; {
 	case k != nil:
 		k.hasDisconnected = k.hasDisconnected || hasDisconnected
-	case l.probes.relayer == nil, m.Gateway && len(l.byRun) >= maxLinks:
+	case l.probes.relayer == nil, m.Gateway && len(l.byIncarnation) >= maxLinks:
 	case l.tasks.start(func(ctx context.Context) { l.monitor(ctx, inc) }):
-		l.byRun[inc] = &link{hasDisconnected: hasDisconnected}
+		l.byIncarnation[inc] = &link{hasDisconnected: hasDisconnected}
 	}
 }
 
 func (l *links) onResponse(m *gossip.Member) {
-	l.update(runOf(m), func(k *link) { k.hasResponded = true })
+	l.update(incarnationOf(m), func(k *link) { k.hasResponded = true })
 }
 
 // update changes a monitored link, and returns its old and new states.
 func (l *links) update(inc core.Incarnation, change func(*link)) (was, is link) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if k := l.byRun[inc]; k != nil {
+	if k := l.byIncarnation[inc]; k != nil {
 		was = *k
 		change(k)
 		is = *k
@@ -140,9 +140,11 @@ func (l *links) state(inc core.Incarnation) link {
 	return k
 }
 
-func (l *links) relayOf(m *gossip.Member) protocol.Endpoint { return l.state(runOf(m)).via }
+func (l *links) relayOf(m *gossip.Member) protocol.Endpoint { return l.state(incarnationOf(m)).via }
 
-func (l *links) isFailing(m *gossip.Member) bool { return l.state(runOf(m)).last != foundDirect }
+func (l *links) isFailing(m *gossip.Member) bool {
+	return l.state(incarnationOf(m)).last != foundDirect
+}
 
 // monitor probes inc until the direct link works, or inc stops being a member.
 func (l *links) monitor(ctx context.Context, inc core.Incarnation) {
@@ -151,10 +153,10 @@ func (l *links) monitor(ctx context.Context, inc core.Incarnation) {
 	if !needsProbe {
 		return
 	}
-	for m := l.probes.byRun(inc); m != nil && ctx.Err() == nil; m = l.probes.byRun(inc) {
+	for m := l.probes.byIncarnation(inc); m != nil && ctx.Err() == nil; m = l.probes.byIncarnation(inc) {
 		began := time.Now()
 		f, via, cause := l.probeRound(ctx, m, k.via)
-		if ctx.Err() != nil || l.probes.byRun(inc) == nil {
+		if ctx.Err() != nil || l.probes.byIncarnation(inc) == nil {
 			return
 		}
 		var was link
@@ -187,7 +189,7 @@ func (l *links) awaitSilence(ctx context.Context, inc core.Incarnation) (k link,
 func (l *links) remove(inc core.Incarnation) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	delete(l.byRun, inc)
+	delete(l.byIncarnation, inc)
 }
 
 func (l *links) interval(m *gossip.Member, k link) time.Duration {
@@ -294,8 +296,8 @@ func (l *links) probeIndirectly(ctx context.Context, m *gossip.Member, via proto
 func (l *links) unreachable() (ids []ring.Member) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	for inc, k := range l.byRun {
-		if m := l.probes.byRun(inc); k.isBroken && m != nil && !m.Gateway {
+	for inc, k := range l.byIncarnation {
+		if m := l.probes.byIncarnation(inc); k.isBroken && m != nil && !m.Gateway {
 			ids = append(ids, inc.ID)
 		}
 	}
@@ -309,7 +311,7 @@ func (l *links) exclude(steppedDown ring.Member) Incarnations {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	all := Incarnations{}
-	for inc, k := range l.byRun {
+	for inc, k := range l.byIncarnation {
 		if k.isExcluded = k.isExcluded || inc.ID == steppedDown && k.isIsolated(); k.isExcluded {
 			all[inc] = struct{}{}
 		}
@@ -319,5 +321,5 @@ func (l *links) exclude(steppedDown ring.Member) Incarnations {
 
 func (l *links) isExcluded(id ring.Member) bool {
 	m := l.probes.byID(id)
-	return m != nil && l.state(runOf(m)).isExcluded
+	return m != nil && l.state(incarnationOf(m)).isExcluded
 }

@@ -23,12 +23,12 @@ const HandshakeWait = time.Second
 
 // probes reach a member in three ways: at its gossip port, at its peer port, and at its peer port through a relay.
 type probes struct {
-	self      ring.Member
-	gossip    Prober
-	greeter   Handshaker
-	relayer   protocol.Relayer // nil if the transport cannot relay
-	isFailing func(*gossip.Member) bool
-	members   atomic.Pointer[[]gossip.Member] // the last Assessment.Members
+	self       ring.Member
+	gossip     Prober
+	handshaker Handshaker
+	relayer    protocol.Relayer // nil if the transport cannot relay
+	isFailing  func(*gossip.Member) bool
+	members    atomic.Pointer[[]gossip.Member] // the last Assessment.Members
 }
 
 func endpointOf(m *gossip.Member) protocol.Endpoint { return protocol.Endpoint{ID: m.ID, Addr: m.Peer} }
@@ -49,7 +49,7 @@ func (p *probes) byID(id ring.Member) *gossip.Member {
 	return nil
 }
 
-func (p *probes) byRun(inc core.Incarnation) *gossip.Member {
+func (p *probes) byIncarnation(inc core.Incarnation) *gossip.Member {
 	if m := p.byID(inc.ID); m != nil && m.Boot == inc.Boot {
 		return m
 	}
@@ -76,7 +76,7 @@ func (p *probes) handshake(ctx context.Context, m *gossip.Member, via protocol.E
 	var h protocol.Hello
 	var err error
 	if via.ID == "" {
-		h, err = p.greeter.Handshake(ctx, m.Peer)
+		h, err = p.handshaker.Handshake(ctx, m.Peer)
 	} else {
 		h, err = p.relayer.Probe(ctx, endpointOf(m), via)
 	}

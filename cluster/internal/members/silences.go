@@ -30,8 +30,8 @@ type silences struct {
 	core    Core
 	changed chan<- struct{}
 
-	mu    sync.Mutex
-	byRun map[core.Incarnation]*silence // each has a goroutine in watch; guarded by mu
+	mu            sync.Mutex
+	byIncarnation map[core.Incarnation]*silence // each has a goroutine in watch; guarded by mu
 }
 
 // A silence is the state of a holder whose requests have failed recently.
@@ -43,22 +43,22 @@ type silence struct {
 
 // onError watches m, if it is a holder that gossip still lists.
 func (s *silences) onError(m *gossip.Member) {
-	inc := runOf(m)
+	inc := incarnationOf(m)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	switch e := s.byRun[inc]; {
-	case m.Gateway || s.probes.byRun(inc) == nil:
+	switch e := s.byIncarnation[inc]; {
+	case m.Gateway || s.probes.byIncarnation(inc) == nil:
 	case e != nil:
 		e.isOngoing = true
 	case s.tasks.start(func(ctx context.Context) { s.watch(ctx, inc) }):
-		s.byRun[inc] = &silence{isOngoing: true}
+		s.byIncarnation[inc] = &silence{isOngoing: true}
 	}
 }
 
 func (s *silences) onResponse(m *gossip.Member) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if e := s.byRun[runOf(m)]; e != nil {
+	if e := s.byIncarnation[incarnationOf(m)]; e != nil {
 		if e.isExcluded {
 			wait.Signal(s.changed)
 		}
@@ -75,7 +75,7 @@ func (s *silences) watch(ctx context.Context, inc core.Incarnation) {
 	wasHeard := s.core.IsResponsive(inc.ID)
 	for clock.Pause(ctx, s.probes.scale(suspectPause)) {
 		e, isOver := s.review(inc)
-		switch m := s.probes.byRun(inc); {
+		switch m := s.probes.byIncarnation(inc); {
 		case isOver:
 			return
 		case m == nil || !e.isOngoing:
@@ -93,16 +93,16 @@ func (s *silences) watch(ctx context.Context, inc core.Incarnation) {
 func (s *silences) review(inc core.Incarnation) (e silence, isOver bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	e = *s.byRun[inc]
+	e = *s.byIncarnation[inc]
 	isOver = !e.isOngoing && time.Since(e.endedAt) > timing.MaxSilence
 	if isOver {
-		delete(s.byRun, inc)
+		delete(s.byIncarnation, inc)
 	}
 	return e, isOver
 }
 
 func (s *silences) mayRun(m *gossip.Member) bool {
-	return s.core.IsResponsive(m.ID) || s.links.state(runOf(m)).last == foundRelay || s.links.isSlow(m.ID)
+	return s.core.IsResponsive(m.ID) || s.links.state(incarnationOf(m)).last == foundRelay || s.links.isSlow(m.ID)
 }
 
 // hasRelay reports whether another holder responds and can relay. Otherwise the fault may be in this
@@ -157,7 +157,7 @@ func (s *silences) respondsBy(ctx context.Context, m *gossip.Member, deadline ti
 func (s *silences) exclude(m *gossip.Member) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if e := s.byRun[runOf(m)]; e.isOngoing {
+	if e := s.byIncarnation[incarnationOf(m)]; e.isOngoing {
 		e.isExcluded = true
 		wait.Signal(s.changed)
 	}
@@ -168,8 +168,8 @@ func (s *silences) exclude(m *gossip.Member) {
 func (s *silences) addTo(excluded Incarnations) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for inc, e := range s.byRun {
-		if _, isOut := excluded[inc]; isOut || s.probes.byRun(inc) == nil {
+	for inc, e := range s.byIncarnation {
+		if _, isOut := excluded[inc]; isOut || s.probes.byIncarnation(inc) == nil {
 			e.isOngoing, e.isExcluded = false, false
 		} else if e.isExcluded {
 			excluded[inc] = struct{}{}

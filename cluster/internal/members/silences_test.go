@@ -191,7 +191,7 @@ func TestGossipEndsSilence(t *testing.T) {
 			t.Error("b is excluded although gossip lists it again")
 		}
 		time.Sleep(timing.MaxSilence)
-		if w.isExcluded() || len(w.silences.byRun) > 0 {
+		if w.isExcluded() || len(w.silences.byIncarnation) > 0 {
 			t.Error("b is still watched")
 		}
 	})

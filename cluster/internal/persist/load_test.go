@@ -49,7 +49,7 @@ func loadSlowly(t *testing.T, path string, wall time.Time) (*Saver, *slowCore) {
 func newSaver(path string, wall time.Time) (*Saver, *slowCore) {
 	dir := must(snapshot.Open(path, "a", "noria"))
 	journal := NewJournal(dir, false)
-	newStore := func() *store.Store { return must(store.NewStore(store.StoreConfig{Partitions: 1})) }
+	newStore := func() *store.Store { return must(store.New(store.Config{Partitions: 1})) }
 	c := &slowCore{core: must(core.New(core.Config{
 		Self: "a", Boot: 1, Partitions: 1, Epoch: wall, Journal: journal.Record,
 		Store: newStore(), Replicas: newStore(), Saved: newStore(), NewSaved: newStore,

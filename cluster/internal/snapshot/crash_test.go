@@ -246,7 +246,7 @@ func loadHolder(t *testing.T, dir *snapshot.Dir, syncAlways bool) *holder {
 	n := &holder{t: t, began: time.Now(), dir: dir, journal: persist.NewJournal(dir, syncAlways)}
 	log, boot := slog.New(slog.DiscardHandler), uint64(n.began.UnixMilli())
 	newStore := func() *store.Store {
-		return must(store.NewStore(store.StoreConfig{Partitions: partitions, Epoch: n.began}))
+		return must(store.New(store.Config{Partitions: partitions, Epoch: n.began}))
 	}
 	n.core = must(core.New(core.Config{
 		Self: "a", Boot: boot, Partitions: partitions, MayBootstrap: true, Epoch: n.began, Journal: n.journal.Record,

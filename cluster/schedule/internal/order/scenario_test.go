@@ -135,7 +135,7 @@ type request struct {
 }
 
 func newScenario(t *testing.T, out *strings.Builder) *scenario {
-	store, err := store.NewStore(store.StoreConfig{Partitions: 1})
+	store, err := store.New(store.Config{Partitions: 1})
 	must(t, err)
 	return &scenario{t: t, out: out, scheduler: New(), store: store}
 }

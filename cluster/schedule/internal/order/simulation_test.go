@@ -216,7 +216,7 @@ func (w *simulation) forward(j *job, g Grant) {
 		case used > g.Cost:
 			w.ours.Charge(w.now, w.ours.plan, used-g.Cost)
 		case used < g.Cost:
-			w.ours.Give(w.now, w.ours.plan, w.ours.plan.Units(g.Cost-used))
+			w.ours.Credit(w.now, w.ours.plan, w.ours.plan.Units(g.Cost-used))
 		}
 		w.Observe(w.now, j.ID, f)
 		w.Done(w.now, j.ID, []int64{used})

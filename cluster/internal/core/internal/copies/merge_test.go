@@ -23,7 +23,7 @@ type testStore struct {
 
 func newStore(t *testing.T, branch uint64) testStore {
 	t.Helper()
-	s, err := store.NewStore(store.StoreConfig{Partitions: 1})
+	s, err := store.New(store.Config{Partitions: 1})
 	if err != nil || s.Branch(now, 0, branch) != nil {
 		t.Fatal("no store: ", err)
 	}

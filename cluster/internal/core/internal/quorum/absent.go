@@ -15,7 +15,7 @@ import (
 // protected voter has a disk, in a cluster that has had three voters; it counts even after its
 // exit. A holder's fence is the deadline at which it stops serving. doc.go has the numbered rules.
 
-func (t *Table) forgetAfter() time.Duration { return cmp.Or(t.config.Forget, timing.ForgetAfter) }
+func (t *Table) forgetAfter() time.Duration { return cmp.Or(t.config.ForgetAfter, timing.ForgetAfter) }
 
 // MarkMissing records incarnations that a peer or the journal reports missing. If areVoters, they
 // also count as voters here until a set is agreed. The earliest time wins, or mutual reports would
@@ -130,7 +130,7 @@ func (t *Table) wasOutOfContact(m *member, endedAt bucket.Instant) bool {
 	return endedAt.Sub(m.heardAt) >= t.config.Fence*3/4
 }
 
-// Expire forgets members absent for longer than Config.Forget.
+// Expire forgets members absent for longer than Config.ForgetAfter.
 func (t *Table) Expire(now bucket.Instant) {
 	if t.roster.inState[present] == len(t.roster.all) {
 		return
@@ -139,7 +139,7 @@ func (t *Table) Expire(now bucket.Instant) {
 	for _, m := range t.roster.all {
 		switch {
 		case m.state == present || now.Sub(m.since) <= t.forgetAfter() || now < m.fencedAt:
-		case m.counts && (t.config.Forget > 0 || !t.isProtected(m)):
+		case m.counts && (t.config.ForgetAfter > 0 || !t.isProtected(m)):
 			t.roster.setState(m, forgotten)
 			m.since, isChanged = now, true
 		case !m.counts && m.voter.ID == "":
@@ -154,7 +154,7 @@ func (t *Table) Expire(now bucket.Instant) {
 
 // MissingNonVoters returns the missing members without a vote, sorted by ID.
 func (t *Table) MissingNonVoters(now bucket.Instant) []Incarnation {
-	return runsOf(now, t.missingNonVoters)
+	return incarnationsOf(now, t.missingNonVoters)
 }
 
 // EndedAmong returns the reported members that are known to have exited. It omits those in
@@ -164,7 +164,7 @@ func (t *Table) EndedAmong(now bucket.Instant, reported ...[]Incarnation) (ended
 		m := t.roster.all[r.ID]
 		if m != nil && m.Boot >= r.Boot && !m.announced && len(ended) < maxVoters &&
 			(m.state > left || m.state == left && m.Gateway && !m.counts) {
-			ended = append(ended, m.run(now))
+			ended = append(ended, m.incarnation(now))
 		}
 	}
 	return ended
@@ -181,7 +181,7 @@ func (t *Table) LeftAmong(reported ...[]Incarnation) (gone []Incarnation) {
 }
 
 // Announced returns the recent holder exits, which every heartbeat reports.
-func (t *Table) Announced(now bucket.Instant) []Incarnation { return runsOf(now, t.announced) }
+func (t *Table) Announced(now bucket.Instant) []Incarnation { return incarnationsOf(now, t.announced) }
 
 // HasChurn reports whether a voter is absent or a holder exited after the given time.
 func (t *Table) HasChurn(after bucket.Instant) bool {

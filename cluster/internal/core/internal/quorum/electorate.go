@@ -35,7 +35,7 @@ func (e *Electorate) Incarnations() (incarnations []Incarnation) {
 func (e *Electorate) Absent(now bucket.Instant) (incarnations []Incarnation) {
 	for _, m := range e.members {
 		if m.state != present {
-			incarnations = append(incarnations, m.run(now))
+			incarnations = append(incarnations, m.incarnation(now))
 		}
 	}
 	return incarnations

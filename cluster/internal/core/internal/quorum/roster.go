@@ -93,8 +93,8 @@ type contact struct {
 
 func (m *member) isHolder() bool { return m.state == present && !m.Gateway }
 
-// run returns m's Incarnation. It rounds the duration up, so that relaying never shrinks it.
-func (m *member) run(now bucket.Instant) Incarnation {
+// incarnation returns m's Incarnation. It rounds the duration up, so that relaying never shrinks it.
+func (m *member) incarnation(now bucket.Instant) Incarnation {
 	return Incarnation{m.ID, m.Boot, now.Sub(m.since).Truncate(time.Millisecond) + time.Millisecond}
 }
 
@@ -104,9 +104,9 @@ func byID(a, b *member) int { return cmp.Compare(a.ID, b.ID) }
 
 func byAge(a, b *member) int { return cmp.Or(cmp.Compare(a.since, b.since), byID(a, b)) }
 
-func runsOf(now bucket.Instant, members []*member) (incarnations []Incarnation) {
+func incarnationsOf(now bucket.Instant, members []*member) (incarnations []Incarnation) {
 	for _, m := range members {
-		incarnations = append(incarnations, m.run(now))
+		incarnations = append(incarnations, m.incarnation(now))
 	}
 	return incarnations
 }

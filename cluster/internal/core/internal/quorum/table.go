@@ -22,8 +22,8 @@ type Config struct {
 	MaxFence         time.Duration // the longest extension of Fence; 0 for none
 	GatewayHeartbeat time.Duration // gateway heartbeat interval
 
-	// Forget is how long a missing member counts. 0 means ten minutes, or forever if protected (rule 4).
-	Forget time.Duration
+	// ForgetAfter is how long a missing member counts. 0 means ten minutes, or forever if protected (rule 4).
+	ForgetAfter time.Duration
 
 	// Save, if not nil, asynchronously persists a record for Agreement.Start. Call Agreement.Saved
 	// on completion.

@@ -66,7 +66,7 @@ func (s *status) appendBody(b []byte) []byte {
 	}
 	b = appendSet(appendUints(b, bits, s.diskSince), s.set)
 	b = appendList(b, s.unreachable, appendID)
-	b = appendList(appendList(b, s.left, appendRun), s.forgotten, appendRun)
+	b = appendList(appendList(b, s.left, appendIncarnation), s.forgotten, appendIncarnation)
 	b = appendVote(appendSet(appendBallot(b, s.ballot), s.proposal), s.vote)
 	hasAcks := len(s.acks) > 0
 	if f := s.fence; f != (fenceStatus{}) || s.silentFor > 0 || hasAcks {
@@ -87,7 +87,7 @@ func (r *reader) status() (s status) {
 		*flag = bits>>i&1 == 1
 	}
 	s.diskSince, s.set, s.unreachable = r.Uint(), r.set(), readList(r, r.id)
-	s.left, s.forgotten = readList(r, r.run), readList(r, r.run)
+	s.left, s.forgotten = readList(r, r.incarnation), readList(r, r.incarnation)
 	s.ballot, s.proposal, s.vote = r.ballot(), r.set(), r.vote()
 	if r.Rest != "" {
 		s.fence = fenceStatus{r.fence(), r.Uint(), r.Uint(), r.fence(), memberFilter(r.Uint())}
@@ -155,7 +155,7 @@ func appendList[T any](b []byte, list []T, appendOne func([]byte, T) []byte) []b
 
 func appendID(b []byte, id ring.Member) []byte { return append(appendUints(b, uint64(len(id))), id...) }
 
-func appendRun(b []byte, r Incarnation) []byte { return appendUints(appendID(b, r.ID), r.Boot) }
+func appendIncarnation(b []byte, r Incarnation) []byte { return appendUints(appendID(b, r.ID), r.Boot) }
 
 func appendAckReport(b []byte, r ackReport) []byte {
 	return appendUints(appendID(b, r.id), uint64(r.age), uint64(r.earlierAge), bit(r.isAwaited))
@@ -203,7 +203,7 @@ func (r *reader) id() ring.Member {
 	return ring.Member(strings.Clone(r.Next(r.UpTo(ring.MaxMember))))
 }
 
-func (r *reader) run() Incarnation { return Incarnation{ID: r.id(), Boot: r.Uint()} }
+func (r *reader) incarnation() Incarnation { return Incarnation{ID: r.id(), Boot: r.Uint()} }
 
 func (r *reader) ackReport() ackReport { return ackReport{r.id(), r.fence(), r.fence(), r.Uint() == 1} }
 

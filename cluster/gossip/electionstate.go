@@ -91,8 +91,8 @@ func appendElectionState(b []byte, m *meta) []byte {
 	return b
 }
 
-// readStanding reverses appendElectionState.
-func readStanding(r *varint.Reader[string], m *meta) {
+// readElectionState reverses appendElectionState.
+func readElectionState(r *varint.Reader[string], m *meta) {
 	flags := r.Fixed(1)
 	m.finishing = flags&standingFinishing != 0
 	m.standing = ElectionState{
