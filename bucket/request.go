@@ -32,7 +32,7 @@ var (
 const (
 	MaxKey     = 512           // bytes of a key
 	MaxID      = 64            // bytes of a request ID
-	MaxCost    = 1_000_000_000 // a cost that nodes of all releases accept; the bound of a cost is MaxQuota
+	MaxCost    = 1_000_000_000 // where gateways cap a measured cost under a smaller limit; see MaxQuota
 	MaxReserve = time.Hour     // how long a reservation can last without being renewed
 )
 

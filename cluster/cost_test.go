@@ -30,7 +30,7 @@ func TestMemoryMatchesCostModel(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	checkMemory(t, "a node that has nothing", float64(liveBytes()-before), cost.EmptyNodeBytes()-cost.TableBytes)
+	checkMemory(t, "a node that has nothing", float64(liveBytes()-before), cost.EmptyNodeBytes-cost.TableBytes)
 	runtime.KeepAlive(n)
 }
 

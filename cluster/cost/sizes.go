@@ -62,14 +62,13 @@ func (f Fleet) holderMemory() float64 {
 	if f.Holders > 1 {
 		keys *= 2
 	}
-	return resident(keys*(BucketBytes+float64(f.KeyLen)) + float64(f.holderStreams())*streamEndBytes + floorBytes + EmptyNodeBytes())
+	return resident(keys*(BucketBytes+float64(f.KeyLen)) + float64(f.holderStreams())*streamEndBytes + floorBytes + EmptyNodeBytes)
 }
 
-// EmptyNodeBytes returns the live heap of a node without keys, mainly partition state and tables.
-// It is a function because a released constant cannot change.
-func EmptyNodeBytes() float64 { return 4_700_000 }
+// EmptyNodeBytes is the live heap of a node without keys, mainly partition state and tables.
+const EmptyNodeBytes = 4_700_000
 
 // GatewayMemory returns the resident bytes of a gateway under load.
 func (f Fleet) GatewayMemory() float64 {
-	return resident(float64(f.gatewayStreams())*streamEndBytes + floorBytes + EmptyNodeBytes())
+	return resident(float64(f.gatewayStreams())*streamEndBytes + floorBytes + EmptyNodeBytes)
 }

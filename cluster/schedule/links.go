@@ -37,7 +37,6 @@ type link struct {
 
 	err      error // why the last batch was lost; only probes are sent until one succeeds
 	isOneWay bool  // the node has reported that its own link has an error
-	isWide   bool  // its latest reply had fieldWide
 
 	hosted uint64 // the session of the node's calls here
 	joined uint64 // the session of this node's calls there; 0 before the first reply
@@ -70,9 +69,6 @@ func (ls *links) use(node string) *link {
 func (ls *links) send(node string, m *message) {
 	l := ls.use(node)
 	if l.err != nil || len(l.batches) > maxBatches { // either ends the session
-		return
-	}
-	if m.needsWide() && !l.isWide { // the node was rolled back since it gave the turn, and has forgotten the call
 		return
 	}
 	if n := len(l.batches); n == 0 || len(l.batches[n-1]) >= batchBytes {
@@ -115,11 +111,10 @@ func (l *link) nextBatch(now bucket.Instant) ([]byte, error) {
 }
 
 func (ls *links) onReply(l *link, reply []byte, err error) {
-	l.isWide = false
 	if len(reply) < replyBytes {
 		err = cmp.Or(err, errMalformed)
 	} else {
-		err = cmp.Or(err, protocol.ReadTagged(reply[replyBytes:], l.readField))
+		err = cmp.Or(err, protocol.ReadTagged(reply[replyBytes:], func(number uint64, _ []byte) bool { return number == fieldWide }))
 	}
 	wasUp := l.err == nil
 	l.isSending, l.err = false, err
@@ -139,11 +134,6 @@ func (ls *links) onReply(l *link, reply []byte, err error) {
 	if len(l.batches) > 0 {
 		ls.flush(l)
 	}
-}
-
-func (l *link) readField(number uint64, _ []byte) (isKnown bool) {
-	l.isWide = l.isWide || number == fieldWide
-	return number == fieldWide
 }
 
 func (ls *links) endSession(l *link) {

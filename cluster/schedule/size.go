@@ -1,7 +1,6 @@
 package schedule
 
 import (
-	"errors"
 	"fmt"
 
 	"github.com/noriahq/noria/cluster/protocol"
@@ -14,27 +13,17 @@ const (
 	maxDemands   = protocol.MaxChecks // a peek reads all of them in one check
 	maxUpstreams = 100
 
-	// baseDemands is the longest list that every release reads. A node that reads maxDemands says so
-	// with fieldWide, an empty tagged field of its replies.
-	baseDemands = 100
-	fieldWide   = 1
+	// fieldWide is an empty tagged field of every reply. In a roll from d8c31b6a, that release sends
+	// at most 100 demands to a node without it.
+	fieldWide = 1
 
 	maxMessageBytes = protocol.MaxBody - batchBytes // a message may be added to an almost full batch
 )
 
-var (
-	errNoReply  = errors.New("the holder has not replied yet")
-	errNotWide  = fmt.Errorf("the holder's release orders calls with at most %d limits; upgrade it", baseDemands)
-	errOversize = fmt.Errorf("a call's limits and upstreams may exceed %d bytes; use fewer limits, or shorter keys", maxMessageBytes)
-)
+var errOversize = fmt.Errorf("a call's limits and upstreams may exceed %d bytes; use fewer limits, or shorter keys", maxMessageBytes)
 
-// A callSize is what a call requires of its holder.
-type callSize struct {
-	demands int
-	bytes   int // an upper bound for each of its messages
-}
-
-func (c *Call) size() callSize {
+// size returns an upper bound for the bytes of each of c's messages.
+func (c *Call) size() int {
 	const perCall, perDemand, perUpstream, perIndex = 3*maxText + 144, 160, 33, 2
 	n := perCall + len(c.Model)
 	for i := range c.Demands {
@@ -45,28 +34,5 @@ func (c *Call) size() callSize {
 		u := &c.Upstreams[i]
 		n += perUpstream + min(len(u.Name), maxText) + min(len(u.Account), maxText) + perIndex*len(u.Demands)
 	}
-	return callSize{len(c.Demands), n}
-}
-
-func (s callSize) max(o callSize) callSize {
-	return callSize{max(s.demands, o.demands), max(s.bytes, o.bytes)}
-}
-
-// checkSize returns why the node cannot order calls of size s, or nil.
-func (l *link) checkSize(s callSize) error {
-	switch {
-	case s.bytes > maxMessageBytes:
-		return errOversize
-	case s.demands <= baseDemands || l.isWide:
-		return nil
-	case l.joined == 0:
-		return errNoReply
-	}
-	return errNotWide
-}
-
-// needsWide reports whether only a holder that has sent fieldWide can read m. Grants do not count,
-// because they go to the node that listed the demands.
-func (m *message) needsWide() bool {
-	return max(len(m.call.Demands), len(m.decisions), len(m.feedback.Levels), len(m.used)) > baseDemands
+	return n
 }

@@ -1,11 +1,11 @@
 package schedule
 
 import (
+	"bytes"
 	"context"
 	"fmt"
 	"math"
 	"strings"
-	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -21,27 +21,17 @@ type pairNetwork struct {
 	t            *testing.T
 	name, holder string
 	peer         *Service
-	isPeerOld    atomic.Bool // it reads lists of up to 100 items, and its replies have no tagged fields
 }
 
 func (n *pairNetwork) Holder(string) (string, error) { return n.holder, nil }
 
 func (n *pairNetwork) Send(_ string, body []byte) ([]byte, error) {
-	messages, _, err := decodeBatch(body)
+	_, _, err := decodeBatch(body)
 	if err != nil || len(body) > protocol.MaxBody {
 		n.t.Errorf("sent a batch of %d bytes: %v", len(body), err)
 		return nil, errMalformed
 	}
-	reply, err := n.peer.Receive(n.name, body)
-	if !n.isPeerOld.Load() {
-		return reply, err
-	}
-	for _, m := range messages {
-		if items := len(m.call.Demands) + len(m.decisions) + len(m.used) + len(m.feedback.Levels); items > 100 {
-			n.t.Errorf("sent a message of kind %d with %d items to an old holder", m.kind, items)
-		}
-	}
-	return reply[:replyBytes], err
+	return n.peer.Receive(n.name, body)
 }
 
 // newPair returns a Service whose keys another one holds, and its network.
@@ -72,19 +62,15 @@ func takeTurn(t *testing.T, s *Service, demands, keyBytes int) *Turn {
 func TestLargeCallReachesOnlyHolderThatReadsIt(t *testing.T) {
 	for _, c := range []struct {
 		name              string
-		isOld             bool
 		demands, keyBytes int
 		holder            string
 	}{
-		{"most demands", false, maxDemands, 20, "b"},
-		{"too many bytes", false, maxDemands, bucket.MaxKey, self},
-		{"most demands of an old holder", true, 100, bucket.MaxKey, "b"},
-		{"too many demands for an old holder", true, 101, 20, self},
+		{"most demands", maxDemands, 20, "b"},
+		{"too many bytes", maxDemands, bucket.MaxKey, self},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				s, network := newPair(t)
-				network.isPeerOld.Store(c.isOld)
+				s, _ := newPair(t)
 				takeTurn(t, s, c.demands, c.keyBytes).Done(make([]int64, c.demands)) // before the holder's first reply
 				time.Sleep(10 * time.Millisecond)
 				if large := takeTurn(t, s, c.demands, c.keyBytes); large.holder != c.holder {
@@ -98,20 +84,13 @@ func TestLargeCallReachesOnlyHolderThatReadsIt(t *testing.T) {
 	}
 }
 
-func TestLargeTurnEndsSilentlyAfterHolderRollsBack(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		s, network := newPair(t)
-		takeTurn(t, s, 1, 1)
-		time.Sleep(10 * time.Millisecond)
-		large := takeTurn(t, s, 101, 20)
-		time.Sleep(10 * time.Millisecond)
-		network.isPeerOld.Store(true)
-		takeTurn(t, s, 1, 1)
-		time.Sleep(10 * time.Millisecond)
-		large.Observe(Feedback{Levels: make([]Level, 101)})
-		large.Done(make([]int64, 101))
-		time.Sleep(time.Second)
-	})
+// Without this field, d8c31b6a sends a node at most 100 demands.
+func TestReplySaysThatLongListsAreRead(t *testing.T) {
+	s, _ := newPair(t)
+	reply, err := s.Receive("b", newBatch(false))
+	if want := protocol.AppendTagged(nil, 1, nil); err != nil || !bytes.Equal(reply[replyBytes:], want) {
+		t.Errorf("the reply is %x (%v), expected the suffix %x", reply, err, want)
+	}
 }
 
 func TestSizeBoundsJoinMessage(t *testing.T) {
@@ -125,7 +104,7 @@ func TestSizeBoundsJoinMessage(t *testing.T) {
 		Demands:   []order.Demand{{Request: r, Name: text, Initial: most, Learned: order.Learned{Amount: most, Cut: 1}}},
 		Upstreams: []order.Upstream{{Name: text, Account: text, Priority: -1, Delay: most, Demands: []int{0}}},
 	}}
-	if n := len(appendMessage(nil, m)); n > c.size().bytes {
-		t.Errorf("the message has %d bytes, expected at most %d", n, c.size().bytes)
+	if n := len(appendMessage(nil, m)); n > c.size() {
+		t.Errorf("the message has %d bytes, expected at most %d", n, c.size())
 	}
 }

@@ -1,9 +1,7 @@
 package schedule
 
 import (
-	"cmp"
 	"container/list"
-	"errors"
 	"maps"
 	"slices"
 	"time"
@@ -52,7 +50,7 @@ type queue struct {
 	holder     string
 	isFallback bool // this node stands in for the holder
 	waiters    map[uint64]*waiter
-	size       callSize // of the largest call since the queue was last empty
+	size       int // in bytes, of the largest call since the queue was last empty
 
 	learned      map[string]order.Learned // by bucket key
 	learnedAt    bucket.Instant
@@ -72,9 +70,9 @@ type waiters struct {
 func (ws *waiters) add(w *waiter) {
 	q := ws.queueOf(w.call.Key)
 	if len(q.waiters) == 0 {
-		q.size = callSize{}
+		q.size = 0
 	}
-	q.size = q.size.max(w.call.size())
+	q.size = max(q.size, w.call.size())
 	ws.followHolder(q)
 	w.queue = q
 	ws.service.countsOf(w.call.Name).Waiters++
@@ -125,15 +123,13 @@ func (ws *waiters) followHolder(q *queue) {
 	s := ws.service
 	holder, err := s.config.Network.Holder(q.key)
 	if err == nil && holder != self {
-		l := s.links.use(holder)
-		err = cmp.Or(l.unavailable(), l.checkSize(q.size))
-		if errors.Is(err, errNoReply) {
-			s.links.flush(l)
+		if err = s.links.use(holder).unavailable(); err == nil && q.size > maxMessageBytes {
+			err = errOversize
 		}
 	}
 	if q.isFallback = err != nil; q.isFallback {
 		name := holder
-		if s.now() >= ws.nextWarning && !errors.Is(err, errNoReply) {
+		if s.now() >= ws.nextWarning {
 			ws.nextWarning = s.now() + bucket.Instant(warnEvery)
 			s.config.Network.Go(func() {
 				s.config.Logger.Warn("scheduling locally: limits apply, but shares are fair only within this node",

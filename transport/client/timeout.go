@@ -66,7 +66,7 @@ func (c *Client) awaitSilence(ctx context.Context) {
 	}
 }
 
-// probe sends an empty request, which every release rejects immediately. Concurrent calls share one probe.
+// probe sends an empty request, which a node rejects immediately. Concurrent calls share one probe.
 func (s *session) probe() {
 	if heard := s.received.Load() + 1; s.probed.Swap(heard) != heard {
 		_ = s.enqueue(&call{done: make(chan struct{})}) // a closed stream looks like silence

@@ -56,7 +56,7 @@ const (
 	// prevents that.
 	minPromptFrame = 1000
 
-	// paddingField is the number of a Frame field that every release ignores.
+	// paddingField is the number of a Frame field that receivers ignore.
 	paddingField protowire.Number = 999
 )
 

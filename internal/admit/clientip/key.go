@@ -33,7 +33,7 @@ func (k *Keyer) Key(r *http.Request) (string, error) {
 	return k.Proxies.Network(k.Proxies.Addr(peer, r.Header)).String(), nil
 }
 
-// IsKey reports whether f is the Key method of some Keyer. The released key type is a plain function,
+// IsKey reports whether f is the Key method of some Keyer. The public key type is a plain function,
 // and calling f to find out could panic in code that expects an authenticated request.
 func IsKey(f func(*http.Request) (string, error)) bool {
 	return f != nil && reflect.ValueOf(f).Pointer() == reflect.ValueOf(new(Keyer).Key).Pointer()

@@ -1,8 +1,7 @@
 // Package fleetstate stores small values shared by a cluster's gateways. It is their only code that
 // encodes data in buckets, to reuse their ownership, replication, handoff and persistence.
 //
-// It calls only Limiter, never under a mutex. Keys and encodings must stay compatible with other
-// releases and saved state.
+// It calls only Limiter, never under a mutex. Keys and encodings are stored data, and must not change.
 package fleetstate
 
 import (

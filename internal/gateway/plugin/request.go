@@ -95,8 +95,7 @@ func (q *Request) ByteCost(l *verdict.Limit) int64 {
 }
 
 // MaxCost caps q's cost in unit u. Unless a limit is larger, it is bucket.MaxCost, which empties
-// any of q's buckets and which all releases accept. Money is exempt, because bucket.MaxCost is only
-// one dollar.
+// any of q's buckets. Money is exempt, because bucket.MaxCost is only one dollar.
 func (q *Request) MaxCost(u verdict.Unit) int64 { return MaxCostOf(q.Verdict().Limits, u) }
 
 // MaxCostOf is MaxCost for a request with the given limits.

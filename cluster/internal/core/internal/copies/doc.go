@@ -29,5 +29,5 @@
 //     only its sync keys, and only if the branch began with all that was confirmed.
 //  8. The result depends neither on the order of two copies nor on duplicates, nor on where they were.
 //
-// The types take the term as a parameter because core.Term is a released name, which cannot move here.
+// The types take the term as a parameter because package core, which defines Term, imports this one.
 package copies
