@@ -20,8 +20,9 @@ const (
 	maxStepRemovals = 1 << 14
 )
 
-// partitionOverhead is the fixed cost of merging or branching a partition, in buckets. Without it, one
-// step would take thousands of nearly empty partitions.
+// partitionOverhead is the fixed cost, in buckets, of merging a partition or of branching it
+// (starting a separate count of its spend: see branch.go). Without it, one step would take
+// thousands of nearly empty partitions.
 const partitionOverhead = 8
 
 // orphanSteps is the number of Ticks per Config.Tick while orphans wait.
@@ -32,7 +33,7 @@ type backlog struct {
 	parts []partition
 
 	touched     int          // buckets copied or removed in this step
-	hasMerges   bool         // the last Tick deferred merging saved buckets
+	hasMerges   bool         // the last Tick deferred merging buckets from disk
 	hasBranches bool         // held partitions wait for branchHeld
 	awaited     partitionSet // requested since the last view change
 }

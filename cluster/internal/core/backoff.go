@@ -15,7 +15,7 @@ const maxDoublings = 4
 
 // A backoff is the retry state for one member.
 type backoff struct {
-	failures int            // consecutive lost handoffs, replicas or releases; concurrent ones count once
+	failures int            // consecutive lost Handoff, Replicate or Release messages; concurrent ones count once
 	failedAt bucket.Instant // when the last failure was detected
 	rtt      time.Duration  // of the last response
 }
@@ -37,8 +37,9 @@ func (m *member) backOff(now bucket.Instant, o Envelope, isAnswered bool, config
 	}
 }
 
-// extraWait extends the wait for a promised handoff, because claiming again would resend in-flight data.
-// It allows one round trip for each of the maxBulk messages that may be in flight.
+// extraWait extends the wait for a handoff that the member has agreed to, because claiming again
+// would resend in-flight data. It allows one round trip for each of the maxBulk messages that may
+// be in flight.
 func (b *backoff) extraWait() bucket.Instant { return bucket.Instant(maxBulk * b.rtt) }
 
 // isFailing reports whether both a message and its retry were lost.
@@ -65,7 +66,8 @@ func (n *Core) changesToTake() int {
 	return probeChanges
 }
 
-// A claimBackoff tracks consecutive inconclusive claim rounds.
+// A claimBackoff tracks consecutive inconclusive claim rounds, in which this node requests its
+// partitions from all members.
 type claimBackoff struct {
 	isActive bool
 	since    bucket.Instant // end of the first round

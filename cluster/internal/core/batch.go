@@ -11,7 +11,8 @@ import (
 )
 
 // Requests with sync durability wait until their changes are journaled and replicated. This file
-// batches those changes, with one Parcel per partition.
+// batches those changes, with one Parcel per partition. A full replica is the snapshot that a new
+// heir gets first.
 
 // maxBatchBytes bounds a Batch's payload, leaving room in protocol.MaxBody for other fields.
 const maxBatchBytes = 240 << 10
@@ -38,7 +39,8 @@ func (c *SyncChange) Keeper(n *Core) (keeper ring.Member, ok bool) {
 	switch c.term = cmp.Or(c.term, q.ownTerm); {
 	case q.state == absent && c.term == q.ownTerm: // handed off since the change
 		return q.receipt.get().keeper()
-	// Stale buckets may have another holder by now, and a suspended node has lost its quorum.
+	// Stale buckets may have another holder by now, and a suspended node has lost its quorum
+	// (suspension.go).
 	case q.state == stale, q.state == sending && q.outgoing().get().isStale, n.suspension.isActive, c.term != q.ownTerm:
 		return "", false
 	}

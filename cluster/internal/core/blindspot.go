@@ -89,9 +89,9 @@ func (b *blindSpot) isOutlived(n *Core) bool {
 	return isOutlived
 }
 
-// distrustOutlivedCopies raises the watermarks (see versionFloor) above the copies that may be
-// outdated. A failover then needs a newer copy, or treats the buckets as lost. It must precede
-// every report and use of those copies.
+// distrustOutlivedCopies raises the watermarks, the minimum versions for a failover, above the
+// copies that may be outdated. A failover then needs a newer copy, or treats the buckets as lost.
+// It must precede every report and use of those copies.
 func (n *Core) distrustOutlivedCopies() {
 	ownTerms := n.blindSpot.ownTerms
 	if !n.blindSpot.isOutlived(n) {

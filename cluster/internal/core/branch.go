@@ -16,9 +16,9 @@ import (
 // node may be spending from the same buckets.
 //
 // A node branches a partition's history unless it has all spend so far and no other node can
-// continue from it. A branch starts an era (see Term.era), unless a quorum has all that was
-// replicated to it: see startOrphan. Other copies then merge atomically, so that their spend is
-// summed: see store.Store.Branch.
+// continue from it. A branch also starts an era, a new range of terms that is not taken to include
+// the earlier ones, unless a quorum has all that was replicated to it: see startOrphan. Other
+// copies then merge atomically, so that their spend is summed: see store.Store.Branch.
 
 // A minority records that this node may be serving without a true quorum. The others may then spend
 // independently, across a network partition or after a restart.
@@ -181,9 +181,10 @@ func (n *Core) beginBranch(now bucket.Instant, p int, term Term) {
 	_ = n.Store.Branch(now, p, id) // on failure, merges take the maximum
 }
 
-// stashOlderEra moves local buckets of p from eras before term's to the saved store, as well as a
-// replica that may be the last copy. Other such replicas are dropped. The new holder may lack this
-// spend, which can be summed only if kept separate.
+// stashOlderEra moves local buckets of p from eras before term's to the saved store, which keeps
+// copies until a holder has merged them, as well as a replica that may be the last copy. Other such
+// replicas are dropped. The new holder may lack this spend, which can be summed only if kept
+// separate.
 func (n *Core) stashOlderEra(now bucket.Instant, p int, term Term) {
 	q := &n.parts[p]
 	if term >= q.term {

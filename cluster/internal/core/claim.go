@@ -10,7 +10,8 @@ import (
 
 // A claim requests this node's target partitions from all members, one round at a time. A member
 // that has one hands it off (handoff.go). A partition that nobody has is an orphan (failover.go). A
-// recheck is a round for partitions that this node already holds, which finds duplicates.
+// recheck is a round for partitions that this node already holds, which finds duplicates. Stale
+// buckets, such as a former holder's, are merged, but confer no ownership.
 type claim struct {
 	round          uint64           // 0 between rounds
 	wanted         []int            // ascending
@@ -65,15 +66,16 @@ func (c *claim) isUnsent(outbox []Envelope) bool {
 	return len(c.retried) == 0 && slices.ContainsFunc(outbox, func(o Envelope) bool { return o.Msg.Kind == Claim && o.Msg.Round == c.round })
 }
 
-// maxClaim limits a round so that its statuses fit in one reply. Replica reports may not: see fitReports.
-// A lone survivor needs no reply, and claims all its orphans, so that any awaited one can start first.
+// maxClaim limits a round so that its statuses fit in one reply. Its replica descriptions may not:
+// see fitReports. A lone survivor needs no reply, and claims all its orphans, so that those with
+// waiting requests can start first.
 const maxClaim = 8192
 
 // recheckShare limits a recheck to 1/recheckShare of all partitions, so that it does not delay requests.
 const recheckShare = 16
 
-// beginRound claims missing partitions that are not yet promised. If there are none, it rechecks
-// some held partitions for duplicates.
+// beginRound claims missing partitions that no member has yet agreed to send. If there are none, it
+// rechecks some held partitions for duplicates.
 func (n *Core) beginRound(now bucket.Instant) {
 	n.seq++
 	c := &n.claim
@@ -288,6 +290,10 @@ func (n *Core) recordPlace(now bucket.Instant, m *member, i int, at *PartitionIn
 	p := c.wanted[i]
 	q := &n.parts[p]
 	switch {
+	// An era is a range of terms in which each holder continues from the last. If m knows a later
+	// era than this holder's, another holder may have started without these buckets. That is
+	// ignored while p is not yet served after a failover (its closure). A suspended node has lost
+	// its quorum, but not yet its partitions.
 	case q.state != holding || q.closure == afterFailover || at.Term.era() <= q.term.era():
 	case n.suspension.isActive: // this node has been replaced, and must not outrank its successor
 		n.stopDeciding(now)

@@ -37,14 +37,14 @@ type Core struct {
 	isPromoted  bool           // this incarnation began as a gateway
 	nonMemberAt bucket.Instant // last message from outside the view
 
-	saved        savedStore // buckets from disk, until merged
+	saved        savedStore // saved buckets: from disk, or set aside, until merged
 	sealed       bool       // stopped serving permanently
-	hasEvacuated bool       // sent its copies away, so later changes would exit with it
+	hasEvacuated bool       // sent its copies to a staying member, so later changes would exit with it
 
-	upgradeHolders int    // the holder count in a pre-journal snapshot, or 0
+	upgradeHolders int    // the holder count in a snapshot from a release without journals, or 0
 	upgradeEpoch   uint64 // of the view in which Upgrade last marked a partition
 
-	assemblies assemblies              // full replicas, and saved or evacuated copies, that are still arriving
+	assemblies assemblies              // partition copies whose chunks are still arriving
 	returned   map[int][]partitionCopy // by partition with lost buckets: the copies merged so far
 
 	recorder  recorder // writes the journal
@@ -141,7 +141,7 @@ func New(c Config) (*Core, error) {
 }
 
 // queueMessage adds a message to the outbox. A joining node cannot serve until it reaches a quorum,
-// so until then its claims have round 0: queries that trigger no handoff.
+// so until then its claims (requests for partitions) have round 0: queries that trigger no handoff.
 func (n *Core) queueMessage(now bucket.Instant, m *member, msg *Message) {
 	msg.Boot, msg.Epoch = n.Boot, n.epoch
 	if msg.hasClusterID() {

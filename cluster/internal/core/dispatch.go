@@ -6,6 +6,7 @@ import (
 )
 
 // This file routes incoming messages and replies to their handlers; message.go describes each kind.
+// A Claim requests partitions, and a Release lets the receiver drop replicas.
 
 // Receive handles an incoming message and returns the reply. It ignores invalid messages.
 func (n *Core) Receive(now bucket.Instant, from ring.Member, msg *Message) *Reply {
@@ -87,7 +88,7 @@ func (n *Core) onGatewayHeartbeat(now bucket.Instant, from ring.Member, msg *Mes
 func (n *Core) onNonMember(now bucket.Instant, from ring.Member, msg *Message, r *Reply) {
 	n.nonMemberAt = now
 	if msg.Quorum != "" && n.rings.table != nil {
-		r.Quorum = n.agreement.Status("") // it may need to learn of its step-down
+		r.Quorum = n.agreement.Status("") // it may need to learn that it must give up its partitions
 	}
 	if msg.Kind == Claim && n.isValid(msg) && !n.Gateway {
 		r.Partitions = n.onClaim(&member{id: from}, msg)

@@ -9,8 +9,8 @@ import (
 
 // Ownership needs a quorum, but data does not (rule 18 in doc.go). A leaving node that cannot hand
 // off sends its copies to a staying member, which need not share its view or be a holder yet. That
-// member keeps them as saved buckets (savedCopy), which a failover finds, or which it offers to
-// their holder.
+// member sets them aside as saved buckets (savedCopy), which a failover finds, or which it offers
+// to their holder.
 
 // An Evacuation is the sender's side. It requires exclusive access to the Core.
 type Evacuation struct{ core *Core }
@@ -115,9 +115,10 @@ func (e Evacuation) newMessage(parts []Parcel) *Message {
 	return &Message{Kind: Merge, Boot: e.core.Boot, Parts: parts, isEvacuation: true}
 }
 
-// LastMessages returns what the staying voters must not lose with this node: its watermarks, the
-// resignations that it has accepted, and its own, which may be nil. There are none if nobody has
-// resigned or been silent, because the holders then inform the staying voters themselves.
+// LastMessages returns what the staying voters must not lose with this node: its watermarks
+// (minimum replica versions for a failover), the resignations from the vote that it has accepted,
+// and its own, which may be nil. There are none if nobody has resigned or been silent, because the
+// holders then inform the staying voters themselves.
 func (e Evacuation) LastMessages(resignation *Message) (all []*Message) {
 	if accepted := e.core.roster.Renounced(); len(accepted) > 0 {
 		relay := e.newMessage(nil)

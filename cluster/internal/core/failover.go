@@ -10,8 +10,13 @@ import (
 )
 
 // This file fails over orphans, the partitions that no member has. Their target starts from the
-// newest replica or from saved buckets (savedCopy). If no copy is complete, with every confirmed
-// change, the partition starts cold: its usage is lost.
+// newest local or fetched copy: a replica, saved buckets (from disk, or set aside), or frozen ones
+// (served earlier, and kept read-only).
+//
+// A copy is full if it has the last snapshot that the holder announced. It is complete if it has
+// also reached the watermark, the version that covers all confirmed sync changes. A copyFloor has
+// those two minimum versions. Without a complete copy, the partition starts cold: its usage is
+// lost.
 
 // concludeRound begins failover once all members have responded to a claim. A partition is an
 // orphan if all share one view and none has it. This node first merges every replica of the last
@@ -81,9 +86,9 @@ func (n *Core) mayStartOrphans(now bucket.Instant) bool {
 	return !n.roster.OthersMayDecide(now) && n.voters.IsInView() && n.IsDeciding(now)
 }
 
-// startOrphans starts orphans up to the limit per step (backlog.go), awaited ones first. Deferring
-// the rest is safe: nobody else starts a partition while its target responds to claims, and a view
-// change or fencing clears the list.
+// startOrphans starts orphans up to the limit per step (backlog.go), those with waiting requests
+// first. Deferring the rest is safe: nobody else starts a partition while its target responds to
+// claims, and a view change or fencing clears the list.
 func (n *Core) startOrphans(now bucket.Instant) {
 	c, b := &n.claim, &n.backlog
 	if !n.mayStartOrphans(now) {
@@ -171,8 +176,14 @@ func (n *Core) ObserveAllHeld() {
 // newestTerm returns the highest term of the frozen buckets and the replica, or 0.
 func (q *partition) newestTerm() Term { return max(q.frozen().get().Term(), q.replica.get().Term()) }
 
-// startOrphan makes this node the holder of p, using its local copies. If they may lack spend, it
-// starts an era (see Term.era) and a branch (branch.go).
+// startOrphan makes this node the holder of p, using its local copies. If they may lack spend that
+// another copy has, it prepares for a later merge in two ways.
+//
+// It starts a new era, a range of terms. Within an era, a higher term implies all that was
+// replicated at lower ones, so the other copy would be discarded as outdated.
+//
+// It also starts a branch (branch.go), which counts further quota spend separately, so that the
+// merge can sum the spend of both copies.
 func (n *Core) startOrphan(now bucket.Instant, p int, reported []reportedCopy) {
 	q, floor := &n.parts[p], n.floorOf(now, p)
 	n.recordTerm(p, q.floor.get().watermark.get().Term)
@@ -182,32 +193,37 @@ func (n *Core) startOrphan(now bucket.Instant, p int, reported []reportedCopy) {
 	isComplete := floor.IsComplete(&own)
 	how, isPartial := Promoted, false
 	switch wasHeld := q.term > 0 || n.allHeld; {
-	case UpgradeOf(n).isPartial(q, wasHeld): // from pre-journal snapshots, of which one is missing
+	case UpgradeOf(n).isPartial(q, wasHeld): // upgrading from a release without journals, and a holder's snapshot is missing
 		how, isPartial = Founded, true
 	case !wasHeld && !q.saved().get().Exists():
 		how = Founded
 	case wasHeld && !isComplete:
 		how = Cold
 	}
-	// A full copy that is not complete has missed the watermark.
+	// Buckets older than the lost copy would exempt their keys from the cold start, so Outdate
+	// drops their rates. That includes a full copy, which in a cold start lacks later sync changes.
 	isOutdated := floor.IsFull(&own) || hasLeftovers || q.state != absent && own.Full.Compare(floor.Announced) < 0
 	if how == Cold && isOutdated && !floor.IsMerging {
 		n.copyIn(now, p, inStore).Outdate(now)
 	}
+	// isExact means that the copy's last change is known, and no missing disk can have a newer one.
 	isExact := isComplete && own.Last.Seq > 0 && !(own.IsFromDisk && n.mayBeBehind(floor, own.Full.Term, local[inReplicas:], reported))
 	_, isUnknown := n.Store.Unknown(p)
 	mayBeOnDisk := isUnknown && n.Journal != nil // the lost copy may be only on the last holder's disk
 	isBranch, isMinority := mayBeOnDisk || how != Promoted || isComplete && !isExact, n.isMinority(now)
 	term := n.orphanTerm(now, q, how, isExact && !isBranch && !isMinority && !n.lacksEra(p, own.Term()))
-	// An excluded holder may have confirmed changes with another excluded voter as its heir. A quorum
-	// branches too then, but stays in its era, which a successor that misses this failover must outrank.
+	// Voters that were dropped without consensus may still be serving. This side may then be a
+	// minority. Even if it is a quorum, two dropped voters may have confirmed changes as holder and
+	// heir. A quorum then branches too, but stays in its era, so that a successor that misses this
+	// failover still outranks it.
 	mayDiverge := isMinority || len(n.minority.dropped) > 1
 	if isBranch || mayDiverge && n.Journal != nil {
 		n.beginBranch(now, p, term)
-	} else if mayDiverge { // usually just a crash, whose failover a branch would make several times as slow
+	} else if mayDiverge { // usually just a crash, so branch later: it would make the failover several times as slow
 		q.branchBase().set(own.Base())
 		n.backlog.hasBranches = true
 	}
+	// Terms of different eras do not show which copy includes which, so record that explicitly.
 	if isComplete && term.era() != own.Full.Term.era() && q.branchBase().get().Term == 0 {
 		n.copyIn(now, p, inStore).AddAncestor(now, own.Base())
 	}
@@ -291,7 +307,8 @@ func (n *Core) orphanTerm(now bucket.Instant, q *partition, how MoveCause, isExa
 // would later seem to include all that the quorum has spent.
 const failoverStride = 8
 
-// closePartition keeps p unserved until Open: see Takeovers.
+// closePartition keeps p unserved until Open, so that requests that other nodes admitted while
+// degraded can be charged first.
 func (n *Core) closePartition(p int, term Term) {
 	n.parts[p].closure = afterFailover
 	n.takeovers = append(n.takeovers, Takeover{ring.Partition(p), term})

@@ -138,7 +138,7 @@ func (n *Core) updateFence(now bucket.Instant) {
 		n.onFenceExpired(now)
 		return
 	}
-	if !n.tryResume(now) { // still suspended: it keeps its partitions, but may have been replaced
+	if !n.tryResume(now) { // it keeps its partitions without serving, and may have been replaced
 		return
 	}
 	n.fence.set(until)
@@ -161,7 +161,8 @@ func (n *Core) checkFence(now bucket.Instant) {
 	}
 }
 
-// stopDeciding fences this node and marks its partitions stale.
+// stopDeciding fences this node and marks its partitions stale: it keeps their buckets, but gives
+// up ownership.
 func (n *Core) stopDeciding(now bucket.Instant) {
 	n.fence.set(min(int64(now), n.fence.until.Load()))
 	if n.held == 0 && n.stopped && !n.suspension.isActive {

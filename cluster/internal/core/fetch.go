@@ -7,9 +7,10 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// During failover, the target fetches the replica or saved buckets of each orphan, a partition that
-// no member has (failover.go). Fetches are unthrottled, and the target's replies prioritize
-// partitions with waiting requests. One more claim round then starts the orphan.
+// During failover, the target fetches the replica or saved buckets (from disk, or set aside) of
+// each orphan, a partition that no member has (failover.go). Fetches are unthrottled, and the
+// target's replies prioritize partitions with waiting requests. The target then requests the orphan
+// from all members again (a claim round), and starts it.
 
 // A fetchQueue is a deduplicated queue of the partitions that a member requested.
 type fetchQueue struct {
@@ -93,7 +94,8 @@ func (q *partition) isReplicaSplit() bool {
 	return r.isOrphaned() && r.FullSeq() == 0 && q.saved().get().mayComplete(r.description, copyFloor{Announced: q.floor.get().announced})
 }
 
-// recordArrival schedules a claim round after stale buckets of p arrive.
+// recordArrival schedules a claim round after stale buckets of p, which confer no ownership,
+// arrive.
 func (n *Core) recordArrival(now bucket.Instant, p int) {
 	c := &n.claim
 	c.claimAt = now

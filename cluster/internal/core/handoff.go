@@ -7,8 +7,9 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// This file is the sending side of a handoff. The sender freezes the buckets and sends them to the
-// target that claimed them, which serves them at the next term (receive.go).
+// This file is the sending side of a handoff. The sender freezes (stops serving) the buckets and
+// sends them to the target that claimed them, which serves them at the next term (receive.go). A
+// stale handoff comes from a node that may have lost ownership, and transfers only the buckets.
 
 func (n *Core) sendHandoffs(now bucket.Instant, m *member) {
 	if now < m.resumeAt || len(m.handoffs) == 0 {
@@ -67,14 +68,16 @@ func (n *Core) packHandoff(now bucket.Instant, m *member, p int, k *packer) {
 	k.add(parcels...)
 }
 
-// needsSaved reports whether p's saved buckets are a complete copy of the term, and its frozen ones are not.
+// needsSaved reports whether p's saved buckets (from disk, or set aside) have every confirmed
+// change of the term, and its frozen ones do not.
 func (n *Core) needsSaved(now bucket.Instant, p int) bool {
 	floor, frozen, saved := n.floorOf(now, p), n.parts[p].frozen().get(), n.parts[p].saved().get()
 	return saved.isJournaled && saved.Term() == frozen.Term() && floor.IsComplete(&saved.description) && !floor.IsComplete(&frozen.description)
 }
 
-// hasPartOfLaterEra reports whether q has full frozen buckets and a partial replica from after a cold
-// start. The frozen buckets then travel alone, as a full copy that can end the cold start.
+// hasPartOfLaterEra reports whether q has all buckets frozen, and a partial replica from a holder
+// that started without them, which begins a later era (range of terms). The frozen buckets then
+// travel alone, so that the receiver recognizes them as the lost copy.
 func (q *partition) hasPartOfLaterEra() bool {
 	return q.frozen().get().FullSeq() > 0 && q.replica.get().FullSeq() == 0 && q.replica.get().Term().era() > q.frozen().get().Term().era()
 }

@@ -8,8 +8,8 @@ import (
 
 // A handoff may carry sync changes that the heir lacks. If sender and receiver were partitioned
 // away together, the others would trust the heir's replica. So the sender confirms such changes
-// only after a quorum has a watermark (watermark.go) for the receiver's first full replica, and
-// only if it was not fenced meanwhile.
+// only after a quorum knows that a failover needs the receiver's first full replica (a watermark:
+// see watermark.go), and only if it was not fenced meanwhile.
 
 // A handoffNotice tracks which members know of a completed handoff. Its keeper, which acknowledges
 // changes, is the receiver. Nothing is sent unless a change waits.

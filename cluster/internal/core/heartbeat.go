@@ -98,8 +98,8 @@ func (n *Core) steadyHeartbeat() time.Duration {
 	return max(n.Fence/timing.HeartbeatsPerFence, n.Heartbeat, slow)
 }
 
-// maxInflight limits outstanding messages to a silent member before heartbeats stop. Bulk messages
-// may wait for its disk, and have their own limit.
+// maxInflight limits outstanding messages to a silent member before heartbeats stop. Bulk messages,
+// those with buckets, may wait for its disk, and have their own limit.
 const maxInflight = 16
 
 // IsResponsive reports whether id's next heartbeat is less than a fence overdue. Any message or

@@ -6,10 +6,10 @@ import (
 )
 
 // This file is the receiving side of replication. Each Parcel has either a chunk of a full replica
-// or incremental changes.
+// (a snapshot of the partition) or incremental changes.
 
 // onReplicate applies replicas and changes. It rejects a partition in r if it knows a higher term,
-// needs a full replica again, has no room, or has evacuated.
+// needs a full replica again, has no room, or has already passed its copies on before exiting.
 func (n *Core) onReplicate(now bucket.Instant, from *member, msg *Message, r *Reply) {
 	n.replicas.prefetch(msg.Parts)
 	var records []Parcel
@@ -22,7 +22,7 @@ func (n *Core) onReplicate(now bucket.Instant, from *member, msg *Message, r *Re
 			continue
 		}
 		if !q.replica.get().Exists() && pl.Term == q.floor.get().released.Term && msg.Round < q.floor.get().released.Seq {
-			continue // sent before the replica was released
+			continue // sent before the holder let this node drop the replica
 		}
 		if pl = n.assembleReplica(now, from, pl); pl == nil {
 			continue
@@ -67,7 +67,7 @@ func (n *Core) onReplicate(now bucket.Instant, from *member, msg *Message, r *Re
 		case n.Journal == nil || q.saved().get().mayExceed(q.replica.get().Term()): // or the disk must keep an unmerged copy
 		case q.replica.get().FullSeq() != whole, isFirst, isCarriedOver:
 			n.recordCopy(now, p)
-		case len(msg.Parts[i].Changes) > 0, msg.Awaited: // a watermark may refer to an empty message
+		case len(msg.Parts[i].Changes) > 0, msg.Awaited: // the minimum version for a failover may refer to an empty message
 			records = append(records, q.replicaRecord(pl, ordered))
 		}
 	}
@@ -85,13 +85,14 @@ func (n *Core) provesHandoff(now bucket.Instant, from *member, pl *Parcel) bool 
 	if branch == 0 && q.replica.get().Exists() {
 		branch = n.Replicas.BranchOf(p)
 	}
-	isSameBranch := branch == 0 || branch == n.Store.BranchOf(p) // changes lack their lineage if the sender expects a full replica here
+	isSameBranch := branch == 0 || branch == n.Store.BranchOf(p) // changes omit their history's ID if a full replica is expected here
 	return pl.Chunks == 0 && isSameBranch && q.outgoing().get().makesHolder(from, pl.Term) && n.IsDeciding(now)
 }
 
-// assembleReplica returns pl, unless it is part of a full replica. It then returns the whole for the last
-// part to arrive, and nil for the others. A failover from some parts would have charges without their
-// request IDs and holds, and would prefer them to the previous term's full replica.
+// assembleReplica returns pl, unless it is part of a full replica. It then returns the whole for
+// the last part to arrive, and nil for the others. A failover from some parts would have charges
+// without their request IDs and rollback records, and would prefer them to the previous term's full
+// replica.
 func (n *Core) assembleReplica(now bucket.Instant, from *member, pl *Parcel) *Parcel {
 	if pl.Chunks <= 1 {
 		return pl

@@ -20,7 +20,9 @@ import (
 //	Heartbeat              the other holders (MissingVoters), Fleet and SavesVoters
 //
 // A Merge's own Round numbers the records of an incarnation, so that Load can skip those that a
-// snapshot includes. Pre-journal snapshots have 0, and later changes to them are unknown.
+// snapshot includes. Snapshots from releases without a journal (pre-journal) have 0, and later
+// changes to them are unknown. Announced versions and watermarks are the minimum versions that a
+// failover accepts.
 
 type recorder struct {
 	config *Config
@@ -66,7 +68,8 @@ func (r *recorder) numbered(parcels []Parcel) []*Message {
 }
 
 // SaveMessages is Save for a journaling node. It returns the newest local copy of p, possibly a
-// replica or unmerged saved buckets, or nil. The caller owns the messages.
+// replica or saved buckets (from disk, or set aside) that no holder has merged, or nil. The caller
+// owns the messages.
 func (n *Core) SaveMessages(now bucket.Instant, p ring.Partition) []*Message {
 	parcels, isJournaled := n.exportRecord(now, int(p))
 	if !isJournaled {

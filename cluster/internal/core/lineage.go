@@ -10,7 +10,8 @@ import (
 
 // A crash may leave an heir with only changes, and a torn journal with some parcels of a full copy.
 // Failover may start from those, so each carries its buckets' store.Lineage, the records that
-// attribute spend to branches (branch.go), unless the receiver has a full replica.
+// attribute quota spend to the diverged histories, or branches, that admitted it (branch.go),
+// unless the receiver has a full replica.
 
 // cutWithLineage returns the first chunk of all, as chunkBySize does, and its records in l, which may be nil.
 // It is no iterator, because that would allocate for each changed partition.

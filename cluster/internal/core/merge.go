@@ -6,7 +6,8 @@ import (
 )
 
 // A node keeps up to three copies of a partition. This file merges a copy into any of them, by the
-// laws of package copies.
+// laws of package copies. A description says which changes a copy has, and a copyFloor which
+// versions a failover requires.
 
 type (
 	version       = copies.Version[Term]
@@ -28,9 +29,9 @@ type wholeCopy struct {
 type place uint8
 
 const (
-	inStore    place = iota // Config.Store: served or frozen
+	inStore    place = iota // Config.Store: served, or frozen (read-only)
 	inReplicas              // Config.Replicas
-	inSaved                 // Config.Saved: from disk, evacuated or set aside
+	inSaved                 // Config.Saved: from disk or a leaving node, or set aside
 )
 
 // copyIn returns the local copy of p in a place.
@@ -71,7 +72,8 @@ func (n *Core) exportLocal(now bucket.Instant, p int, from place) *wholeCopy {
 	return &wholeCopy{s.Copy, s.Export(now)}
 }
 
-// maxReturned limits the merged copies that are remembered per cold partition.
+// maxReturned limits the merged copies that are remembered per cold partition, one whose buckets
+// were lost in a failover.
 const maxReturned = 16
 
 // mergeCopy merges c into the local copy of p in a place.
@@ -106,7 +108,7 @@ func (n *Core) mergeCopy(now bucket.Instant, p int, to place, c *wholeCopy) {
 		n.recordCopy(now, p)
 	case q.state == holding:
 		n.recordCopy(now, p)
-		n.queueReplica(p) // only a full replica carries cold marks, branches and imported request IDs
+		n.queueReplica(p) // only a full replica carries loss marks, merge metadata and imported request IDs
 	default:
 		q.frozen().edit().onMerged(own.Description)
 	}

@@ -19,7 +19,7 @@ const (
 	Fetch                 // requests replicas for a failover
 	Replicate             // sends changes or full replicas to the heir
 	Release               // lets the receiver drop replicas
-	Merge                 // offers or sends saved buckets to their holder
+	Merge                 // offers or sends buckets from disk, or set aside, to their holder
 	kinds
 )
 
@@ -95,7 +95,7 @@ type Parcel struct {
 
 	Cold      bool // first parcel: the partition has lost buckets
 	Stale     bool // Handoff: transfers no ownership; journal: drops the copy
-	Watermark bool // Release: only a watermark; see watermark.go
+	Watermark bool // Release: only a minimum version for failover; see watermark.go
 
 	States   []store.State
 	Changes  []store.Change
@@ -162,7 +162,7 @@ type Reply struct {
 	Partial          []ring.Partition // Handoff: parcels outstanding
 	Rejected         []ring.Partition // Handoff: rejected, and never held at that term
 
-	DeposedBy []PartitionInfo // Replicate: rejected, with the higher term and its holder, or with a rival's equal term
+	DeposedBy []PartitionInfo // Replicate: rejected, with the higher term and its holder, or with another holder's equal term
 
 	Stage     Stage         // of the receiver's admission
 	Inherits  bool          // the sender inherits its previous incarnation's vote

@@ -7,8 +7,8 @@ import (
 
 // The processes of a bad release crash together, so the newer half of the holders have older heirs
 // (package heirs). A handoff or a failover must not bypass them (rule 20 in doc.go). Until the next
-// heir has a full replica, the previous heir's must stay valid: it has all confirmed sync changes,
-// and nothing declares it outdated.
+// heir has a full replica (a snapshot of the partition), the previous heir's must stay valid: it
+// has all confirmed sync changes, and nothing declares it outdated.
 
 // medianBoot returns the latest start time in the older half of the ring.
 func (r *rings) medianBoot() uint64 {
@@ -35,7 +35,8 @@ func (n *Core) isConfinedToNewer(p int) bool {
 	case heir == nil, r.heir != nil:
 		return false
 	case r.formerHeir != nil:
-		// After a resumption, the former heir's replica may still have the earlier term.
+		// If this holder resumed after a fence or a rejected handoff, the former heir's replica may
+		// still have the earlier term.
 		return n.rings.isNewer(n.me) && (n.rings.isNewer(r.formerHeir) || r.isResumed) && r.formerHeir != heir
 	}
 	return n.rings.isNewer(n.me) && r.heirSeq <= copies.First
@@ -46,8 +47,8 @@ func (n *Core) keepsForNewer(p int, receiver *member) bool {
 	return n.bothAreNewer(receiver) && n.parts[p].replica.get().FullSeq() == copies.First
 }
 
-// expediteReplica lets p's queued full replica bypass the pacer, because changes wait for it. p must
-// have an heir.
+// expediteReplica lets p's queued full replica bypass the transfer rate limit, because changes wait
+// for it. p must have an heir.
 func (n *Core) expediteReplica(p int) {
 	if m := n.rings.heirOf(p); n.parts[p].replication.edit().expedite() {
 		m.urgent = append(m.urgent, p)

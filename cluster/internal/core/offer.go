@@ -5,8 +5,8 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// After a restart, a node may have saved buckets (savedCopy) of partitions that others hold. It
-// sends each holder an offer: a Merge message with only their description. Unless the holder
+// After a restart, a node may have saved buckets, loaded from disk, of partitions that others hold.
+// It sends each holder an offer: a Merge message with only their versions. Unless the holder
 // includes them, the buckets follow.
 
 // maxOffers limits the partitions offered per message. Each takes up to 80 bytes.
@@ -30,7 +30,7 @@ func (n *Core) offerSaved(now bucket.Instant) {
 			n.backlog.hasMerges = true
 		case q.state == holding:
 			n.mergeSaved(now, p)
-		case q.state != sending && !n.rings.isTarget(p): // nobody may claim stale buckets before the next view
+		case q.state != sending && !n.rings.isTarget(p): // the target may not request them before the next view
 			m, _ := n.routes.holderOf(p)
 			if m != nil && !m.gone && now >= m.offerAt {
 				q.saved().edit().offerTo(m)

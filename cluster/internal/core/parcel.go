@@ -9,6 +9,9 @@ import (
 	"github.com/noriahq/noria/bucket/store"
 )
 
+// This file splits a partition's state into parcels, and packs those into messages. A full copy or
+// full replica is a snapshot of a whole partition.
+
 // A message stays below maxMessageBytes + maxParcelBytes + one entry, half the transport's 256 KiB limit.
 const (
 	maxParcelEntries  = 256      // buckets, request IDs or reservations

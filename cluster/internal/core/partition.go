@@ -27,7 +27,7 @@ type partition struct {
 	floor       sparse[versionFloor]
 	replication sparse[replication]
 
-	claimRound   uint64            // of the last claim in this view, or 0; handoffs for any other are rejected
+	claimRound   uint64            // of the last request for it in this view, or 0; handoffs for any other are rejected
 	accepted     sparse[handoffID] // the last one from a holder, to recognize duplicates
 	announcement sparse[announcement]
 	receipt      sparse[handoffReceipt]
@@ -40,7 +40,7 @@ type state uint8
 const (
 	absent  state = iota // there are none, except for part of an incoming handoff
 	holding              // served here
-	stale                // frozen, and conferring no ownership; another node may serve
+	stale                // frozen (read-only), and conferring no ownership; another node may serve
 	sending              // frozen for a handoff
 )
 
@@ -225,7 +225,8 @@ func (n *Core) dropBuckets(p int) {
 	n.routes.publish(p)
 }
 
-// keepAsReplica turns p's buckets into a replica for the new holder, which releases it once its heir has one.
+// keepAsReplica turns p's buckets into a replica for the new holder, which lets this node drop it
+// (a Release) once its heir has one.
 func (n *Core) keepAsReplica(now bucket.Instant, p int, holder *member, term Term) {
 	q := &n.parts[p]
 	if !q.outgoing().get().isStale && q.hasReplicaOfOther(holder, term) {

@@ -7,8 +7,9 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// A claimProgress is what this node's claims have found out about one partition, in the current view.
-// It ends when this node becomes the holder.
+// A claimProgress is what this node's claims, its requests for the partitions that it should hold,
+// have found out about one partition, in the current view. It ends when this node becomes the
+// holder.
 type claimProgress struct { //nolint:recvcheck // readers get a copy from sparse.get
 	promisedBy    *member        // expected sender of a handoff or a fetched copy
 	promisedUntil bucket.Instant // when to claim again

@@ -1,7 +1,8 @@
 package core
 
 // An outgoingHandoff is the sender's side of a handoff. It begins when the sender promises the
-// partition to a claimer, and ends when the buckets leave or are served here again.
+// partition to a target that has requested (claimed) it, and ends when the buckets leave or are
+// served here again.
 type outgoingHandoff struct { //nolint:recvcheck // readers get a copy from sparse.get
 	receiver *member
 	round    uint64 // of the receiver's claim

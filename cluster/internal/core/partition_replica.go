@@ -1,7 +1,13 @@
 package core
 
+// A holder sends its heir a full replica, a snapshot of all buckets of a partition, and then
+// incremental changes. Each has a version: the holder's term and a message sequence number. A copy
+// is complete if it has the latest full replica and every later sync change that was confirmed to a
+// client. A failover without a complete copy loses usage.
+
 // A localReplica describes the copy in Config.Replicas. It lasts from a holder's first message, or
-// a handoff to that holder, until the copy is released or promoted. The zero value means none.
+// a handoff to that holder, until the holder lets this node drop it (a Release) or a failover uses
+// it. The zero value means none.
 type localReplica struct { //nolint:recvcheck // readers get a copy from sparse.get
 	description
 	from          *member // its holder, or nil
@@ -22,7 +28,9 @@ func (r *localReplica) advance(from *member, v version) bool {
 	return true
 }
 
-// carryOver moves the replica to pl's term if pl continues it, and reports whether it has.
+// carryOver relabels the replica with pl's newer term, and reports whether it has. It does so if
+// the same holder has resumed with the same buckets, as after a rejected handoff, and the replica
+// includes the full replica that pl builds on (baseSeq).
 func (r *localReplica) carryOver(from *member, pl *Parcel) bool {
 	if pl.baseSeq == 0 || pl.Term <= r.Term() || r.FullSeq() < pl.baseSeq || !r.isFrom(from) {
 		return false
@@ -41,7 +49,8 @@ func (r *localReplica) recordFull(pl *Parcel) {
 func (r *localReplica) onMerged(d description) { r.description = d }
 
 // retain records that holder has acknowledged a handoff, whose buckets were added to the replica.
-// Unless they were stale, it serves from them, so the replica has nothing that it lacks.
+// Unless they were stale (sent without ownership), holder serves from them. The replica then has no
+// diverged changes that holder lacks, which is what IsMixed would mean.
 func (r *localReplica) retain(holder *member, wasStale bool) {
 	r.IsMixed = r.IsMixed && wasStale
 	r.from, r.maybeLastCopy = holder, holder == nil || holder.gone
@@ -65,8 +74,8 @@ func (r *localReplica) onHolderLost() { r.maybeLastCopy = r.Exists() }
 func (r *localReplica) onFetched() { r.maybeLastCopy = false }
 
 // A versionFloor has the versions below which holders have declared replicas outdated. It applies
-// to any member's replica, so it outlasts the local one. Most come from releases, which a partition's
-// holder and heir do not get.
+// to any member's replica, so it outlasts the local one. The versions mostly come from Release
+// messages, which a holder sends to all members but its heir, so those two often have none.
 type versionFloor struct { //nolint:recvcheck // readers get a copy from sparse.get
 	released    version // of the last Release that let this node drop its replica
 	announced   version // of the newest full replica; an older one does not count as full
@@ -97,8 +106,9 @@ func (f versionFloor) highest() version { return f.announced.Later(f.watermark.g
 
 func (f *versionFloor) clearWatermark() { f.watermark.clear() }
 
-// dropForeignWatermark takes the term of a running holder. A watermark of a later era is from another
-// cluster's files.
+// dropForeignWatermark clears a watermark that comes from another cluster's state files. Such a
+// watermark has a later era than term, that of a running holder. An era is a range of terms, and a
+// new one begins whenever a holder may lack its predecessor's state.
 func (f *versionFloor) dropForeignWatermark(term Term) {
 	if term.era() < f.watermark.get().Term.era() {
 		f.clearWatermark()

@@ -7,9 +7,10 @@ import (
 	"github.com/noriahq/noria/cluster/internal/core/internal/copies"
 )
 
-// A replication is a holder's progress in copying a partition to its heir: first a full replica,
-// identified by its sequence number, and then changes. It lasts while the term's buckets are here,
-// because replies arrive after they are frozen. A fill is a full replica in flight.
+// A replication is a holder's progress in copying a partition to its heir: first a full replica, a
+// snapshot identified by its sequence number, and then changes. It lasts while the term's buckets
+// are here, because replies arrive after this node has stopped serving them. A fill is a full
+// replica in flight.
 type replication struct { //nolint:recvcheck // readers get a copy from sparse.get
 	heir        *member // set once it has a full replica
 	formerHeir  *member // while heir is nil: the last heir or holder, if it has a full replica
@@ -106,7 +107,8 @@ func (r *replication) dropMember(m *member) {
 	clearIf(&r.formerHeir, m)
 }
 
-// unreplicatedLineage returns nil if there is no lineage or the heir has it.
+// unreplicatedLineage returns the merge metadata that must accompany changes, or nil if there is
+// none or the heir has it.
 func (r *replication) unreplicatedLineage(of *store.Store, p int) *store.Lineage {
 	if r.heir != nil {
 		return nil

@@ -18,19 +18,21 @@ type savedCopy struct { //nolint:recvcheck // readers get a copy from sparse.get
 }
 
 // mayExceed reports whether there are saved buckets that a copy at term may lack. They stay on disk
-// until merged.
+// until merged. A higher term includes a lower one only within an era (a range of terms), and not
+// if diverged copies were merged into it (IsMixed).
 func (c savedCopy) mayExceed(term Term) bool {
 	return c.Exists() && (c.Term() > term || c.Term().era() != term.era() || c.IsMixed)
 }
 
-// mayComplete reports whether a failover from d also needs the saved buckets.
+// mayComplete reports whether a failover from d also needs the saved buckets. floor has the oldest
+// versions that it accepts.
 func (c savedCopy) mayComplete(d description, floor copyFloor) bool {
 	isBase := d.Full.Seq == 0 && d.Term() == c.Term()+failoverStride // of a successor that has replicated only changes
 	return c.isJournaled && !floor.IsOld(&c.description) && (c.Term() >= d.Term() || isBase)
 }
 
-// loadSnapshot records a parcel of a pre-journal snapshot. It has a holder's own buckets, which may
-// have changed later.
+// loadSnapshot records a parcel of a snapshot from a release without a journal. It has a holder's
+// own buckets, which may have changed later.
 func (c *savedCopy) loadSnapshot(term Term) {
 	term = max(term, c.Term(), 1)
 	*c = savedCopy{Last: versionAt(term, 0), Full: versionAt(term, copies.Final), IsFromDisk: true}

@@ -5,7 +5,8 @@ import (
 	"github.com/noriahq/noria/cluster/internal/core/internal/copies"
 )
 
-// This file is the receiving side of a handoff.
+// This file is the receiving side of a handoff, which responds to this node's claim, its request
+// for a partition. Stale buckets are a replica or a former holder's copy.
 
 // onHandoff imports a handoff and reports each partition's outcome in r. It also reports an
 // unexpectedly high term, or the sender would consider its retained replica outdated.
@@ -138,13 +139,15 @@ func (n *Core) installHandoff(now bucket.Instant, from *member, p int, sentFor T
 	// has the reply, because until then no failover recognizes its copy.
 	term := sentFor
 	switch {
+	// An era is a range of terms in which each holder continues from the last. These buckets must
+	// not pass for those of a later one.
 	case n.lacksEra(p, sentFor):
 		term = n.newEra(now, q.term)
 	case q.term > sentFor:
 		term = q.term.next()
 	}
-	// Without a journal, saved buckets can wait for a Tick once this step has used its budget: the
-	// last holder also served without them.
+	// Without a journal, merging saved buckets (from disk, or set aside) can wait for a Tick once
+	// this step has used its budget: the last holder also served without them.
 	if n.backlog.touched < maxStepCopies || n.Journal != nil {
 		n.mergeSaved(now, p)
 	}

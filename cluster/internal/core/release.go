@@ -8,8 +8,9 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// Once its heir has a full replica, a holder sends the other members a release. It lets them drop
-// their replicas, and announces the oldest version that a failover may trust.
+// Once its heir has a full replica (a snapshot of the partition), a holder sends the other members
+// a release. It lets them drop their replicas, and announces the oldest version that a failover may
+// trust. A watermark is a release that only announces a version: see watermark.go.
 
 // setHeir records that m has a full replica of p, and releases the other replicas.
 func (n *Core) setHeir(m *member, p int) {

@@ -11,8 +11,8 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// This file is the sending side of replication. A holder sends its heir a full replica (a fill),
-// and then each Tick's changes.
+// This file is the sending side of replication. A holder sends its heir a full replica, a snapshot
+// of the partition (a fill, while in flight), and then each Tick's changes.
 
 // maxChanges limits the buckets replicated per Tick.
 const maxChanges = 20_000

@@ -7,12 +7,13 @@ import (
 	"github.com/noriahq/noria/ring"
 )
 
-// In reply to a claim, members report what they know of a partition's replicas, so that a failover
-// finds the recent ones.
+// In reply to a claim, a target's request for a partition, members report what they know of a
+// partition's replicas, so that a failover finds the recent ones.
 //
-// The holder announces each full replica's version to all members in a Release. Failover uses only
-// replicas at least that new. If there is none, the partition is lost, and its keys follow their
-// cold start rule.
+// The holder announces the version of each full replica (snapshot) to all members in a Release.
+// Failover uses only replicas at least that new. One must also have reached the watermark, the
+// version that covers later sync changes. If there is none, the partition is lost, and its keys
+// follow their cold start rule.
 
 // A replicaReport tells a claimer what a member knows of one partition's replicas.
 type replicaReport struct {
@@ -39,7 +40,7 @@ func (r replicaReport) describe(term Term) description {
 	return d
 }
 
-// A reportedCopy is another member's replica or saved copy of a claimed partition.
+// A reportedCopy is another member's replica, or copy from disk, of a claimed partition.
 type reportedCopy struct {
 	at *member
 	description

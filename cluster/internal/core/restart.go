@@ -12,8 +12,8 @@ import (
 
 // A restart is the state of a full-cluster restart. A node that starts from disk either joins a
 // running cluster or restarts it. Only on a restart does it trust its journaled metadata: recorded
-// holders count as missing, and announced versions identify outdated copies. Recovery then proceeds
-// as after a network partition.
+// holders count as missing, and the replica versions that they announced identify outdated copies.
+// Recovery then proceeds as after a network partition.
 
 type restart struct {
 	hasFiles  bool                 // this incarnation began by restarting the cluster
@@ -61,7 +61,8 @@ func (n *Core) Load(now, then bucket.Instant, msg *Message) error {
 }
 
 // LoadDamage records a journal gap after the messages loaded so far. With a torn tail (isEnd),
-// copies still count as complete. Otherwise only another member's copy can complete them.
+// copies still count as having every confirmed change. Otherwise only another member's copy can
+// complete them.
 func (n *Core) LoadDamage(isEnd bool) {
 	if isEnd { // any disk may lack its last writes: see mayBeBehind
 		return
@@ -149,8 +150,8 @@ func (n *Core) awaitsStragglers(now bucket.Instant) bool {
 	return n.lacksRestartQuorum() || n.Journal != nil && !n.allHeld && n.voters.Seen() < n.Size() && now.Sub(n.viewAt) < n.BootstrapWait
 }
 
-// A cluster's ID is its first term, which encodes its bootstrap time. When clusters merge, the
-// earlier ID wins and their spend is summed.
+// A cluster's ID is its first term, whose upper bits (Term.era) encode its bootstrap time. When
+// clusters merge, the earlier ID wins and their spend is summed.
 
 // unknownClusterID marks a cluster bootstrapped without saved state, or from stored data without an ID.
 const unknownClusterID Term = 1

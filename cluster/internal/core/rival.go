@@ -9,11 +9,12 @@ import (
 // or when separately bootstrapped clusters merge. They may have the same term and the same heir.
 //
 // A replica follows only one of them. Their sequence numbers are unrelated, and a mixture would
-// attribute one's spend to the other's branch, so a merge would count it twice. The latest sender
-// displaces its rival. The heir rejects the rival's next changes with their own term, which asks for
-// a full replica.
+// attribute one's spend to the other's branch (its separately counted history: see branch.go), so a
+// merge would count it twice. The latest sender displaces its rival. The heir rejects the rival's
+// next changes with their own term, which asks for a full replica.
 
-// hasRival reports whether a holder other than m has last replicated or released q at term.
+// hasRival reports whether a holder other than m has last replicated q, or announced its replica,
+// at term.
 func (q *partition) hasRival(m *member, term Term) bool {
 	if r := q.replica.get(); r.Exists() {
 		return r.Term() == term && q.hasReplicaOfOther(m, term)

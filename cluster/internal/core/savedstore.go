@@ -14,10 +14,10 @@ type savedStore struct {
 
 	unmerged int            // partitions with saved buckets
 	isLost   bool           // the saved state was unreadable
-	isClosed bool           // the node is leaving, and rejects evacuations
+	isClosed bool           // the node is leaving, and rejects other leavers' copies
 	oneState [1]store.State // buffer for importParcel
 
-	// The fields below are used only while loading, until the first view.
+	// The fields below are used only while loading the journal (journal.go), until the first view.
 	lastRecords []version      // by partition: the incarnation and number of its last record
 	arriving    *assembly      // a full copy whose journal record is partly read
 	arrivingAt  bucket.Instant // when it was read

@@ -62,7 +62,7 @@ func (d *stallTracker) begin(now, since bucket.Instant, held int) {
 	}
 	d.hasParts = true
 	for p := range d.parts {
-		// A closed partition has just failed over, and already waits for these charges.
+		// A partition with a closure has just failed over, and already waits for these charges.
 		if q := &d.parts[p]; q.state == holding && q.closure == notClosed {
 			q.closure = afterStall
 			d.routes.publish(p)

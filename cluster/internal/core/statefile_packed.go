@@ -50,8 +50,9 @@ func (r *reader) flags(p *Parcel) {
 	}
 }
 
-// packState stores Waived in Left if there is no window, and Assumed in an unused LentFor. With
-// leased tokens, Assumed is omitted and counts as spent.
+// packState stores Waived (debt beyond a lowered burst) in Left if there is no window, and Assumed
+// (debt presumed for a lost bucket) in an unused LentFor. With leased tokens, Assumed is omitted
+// and counts as spent.
 func packState(s *store.State) (left, lentFor time.Duration) {
 	left, lentFor = s.Left, s.LentFor
 	if s.Limit.Window == bucket.None {
@@ -97,8 +98,9 @@ func (m *Message) unpack() {
 	}
 }
 
-// descriptionMark prefixes an encoded description that is stored as the key of a state, because the
-// layout of state files cannot gain a field. The description applies only to its own record.
+// descriptionMark prefixes an encoded description (which changes a copy has) that is stored as the
+// key of a state, because the layout of state files cannot gain a field. The description applies
+// only to its own record.
 const descriptionMark = "\xfdcopy"
 
 // packedStates returns the States of p in state files. Only a parcel without buckets

@@ -22,7 +22,7 @@ type PartitionStats struct {
 	Wanted       int  // targeted here but not yet held
 	Out          int  // being handed off
 	In           int  // wanted, and promised by another node
-	Stale        int  // frozen here while another node may serve
+	Stale        int  // kept here unserved, while another node may serve
 	Unreplicated int  // held without a full replica
 	Replicas     int  // replicas kept here
 	Term         Term // highest among held partitions
@@ -91,7 +91,7 @@ const (
 	TakenIn    MoveCause = iota // received by handoff
 	HandedOver                  // sent by handoff
 	Promoted                    // failed over from a replica
-	Cold                        // failed over without a complete replica, losing buckets
+	Cold                        // failed over without an up-to-date replica, losing buckets
 	Founded                     // never held before
 	Fenced                      // stopped for lack of a quorum
 	GivenUp                     // yielded to a holder with a higher term

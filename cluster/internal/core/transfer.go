@@ -11,8 +11,9 @@ import (
 	"github.com/noriahq/noria/cluster/internal/core/internal/copies"
 )
 
-// A transfer carries a full copy of a partition in parcels, to another node or to the disk. This file
-// exports and assembles one.
+// A transfer carries a full copy of a partition in parcels, to another node or to the disk. This
+// file exports and assembles one. The first parcel may have a description, which says what changes
+// the copy has, and a cold mark, which says that a failover has lost earlier buckets.
 
 // exportCopy splits s into parcels. header has their partition and the fields that identify the transfer.
 // Its Term defaults to that of s.
@@ -33,7 +34,7 @@ func (n *Core) exportTransfer(now bucket.Instant, from place, kind Kind, header 
 	if kind == Merge || header.Stale {
 		parcels[0].describe(now, s.Description)
 	}
-	if kind == Merge { // a handoff's receiver sets older eras aside, and compares them later
+	if kind == Merge { // a handoff's receiver sets copies of an unrelated history aside, and compares them later
 		s.ReadAncestors()
 		parcels[0].ancestors = s.Ancestors
 	}

@@ -10,7 +10,7 @@ type transition struct {
 	frozen   sparse[frozenCopy]
 	saved    sparse[savedCopy]
 
-	branchBase sparse[version] // after a failover in a minority, until branchHeld: the version that it started from
+	branchBase sparse[version] // the version that a failover started from, until branchHeld prepares for a split brain
 
 	// The members whose queues have the partition, so that it is not added twice. A mark lasts as long
 	// as the queue's entry, even if that has become obsolete.

@@ -93,9 +93,9 @@ type member struct {
 
 	handoffs []int // unserved partitions first, then in claim order
 	replicas []int // full replicas to send
-	urgent   []int // those of them that bypass the pacer: see newer.go
+	urgent   []int // those of them that bypass the transfer rate limit: see newer.go
 	fetches  fetchQueue
-	offers   []int            // saved partitions to offer
+	offers   []int            // partitions with buckets from disk, or set aside, to offer
 	saved    []int            // accepted offers to send
 	releases []ring.Partition // replicas that it may drop
 	handedAt bucket.Instant   // its last handoff to this node

@@ -13,9 +13,10 @@ import (
 // The others would trust the old replica. So a holder confirms a sync change only once a
 // quorum knows that replica is outdated.
 //
-// Usually the release after a full replica ensures that. Otherwise the holder announces a
-// watermark: the version of the new keeper's first sync change. It drops no replica, but a failover
-// is complete only if some copy has reached it.
+// Usually the Release message ensures that, which tells all members that the keeper has a full
+// replica (a snapshot). Otherwise the holder announces a watermark: the version of the new keeper's
+// first sync change. It drops no replica, but a failover is complete only if some copy has reached
+// it.
 
 // An announcement tracks which members know of the keeper, the member whose replica acknowledges a
 // holder's changes. It lasts until this node's next term, because the reply to a sync change may

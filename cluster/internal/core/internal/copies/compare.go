@@ -2,6 +2,10 @@ package copies
 
 import "slices"
 
+// A full replica is a snapshot of a partition, which incremental changes follow. An era is a range
+// of terms in which each holder continues from the last. A copy's Loss records that a failover
+// started it without the previous holder's buckets.
+
 // A Floor is what a node knows of a partition's replicas, apart from the copies themselves.
 type Floor[T Term] struct {
 	// Announced is the newest full replica that a holder has announced. Older ones have missed changes.

@@ -115,7 +115,8 @@ func (d *Description[T]) with(o *Description[T]) Description[T] {
 	}
 }
 
-// A Loss marks a cold start: a failover without a complete copy. The zero value means none.
+// A Loss marks a cold start: a failover without a copy that has every confirmed change. The zero
+// value means none.
 type Loss[T Term] struct {
 	IsCold bool
 	Since  bucket.Instant

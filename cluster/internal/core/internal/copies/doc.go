@@ -1,15 +1,16 @@
 // Package copies describes, compares and merges copies of a partition.
 //
-// A partition has one holder, but many copies: the heir's replica, a former holder's frozen buckets,
-// a state file, a handoff or an evacuation in transit. Wherever a copy is, a [Description] says what
-// it contains. [Floor.Compare] relates two copies, and [Stored.Merge] is the only code that combines them.
+// A partition has one holder, but many copies: the heir's replica, a former holder's buckets, a
+// state file, or a transfer in flight. Wherever a copy is, a [Description] says what it contains.
+// [Floor.Compare] relates two copies, and [Stored.Merge] is the only code that combines them.
 //
 // # Why copies are compared
 //
-// Merging keeps the larger debt of each bucket, and sums the quota spend of different branches (see
-// store.Store.Restore). That never loses a charge, and it keeps the refunds of settlements. But it
-// undoes the other refunds and the resets that only one copy has. So a copy that the other includes is
-// skipped or replaced, and only diverged copies are merged bucket by bucket.
+// Merging keeps the larger debt of each bucket, and sums the quota spend of diverged histories, or
+// branches (see store.Store.Restore). That never loses a charge, and it keeps the refunds of
+// settlements. But it undoes the other refunds and the resets that only one copy has. So a copy
+// that the other includes is skipped or replaced, and only diverged copies are merged bucket by
+// bucket.
 //
 // # Laws
 //

@@ -7,6 +7,10 @@ import (
 	"github.com/noriahq/noria/bucket/store"
 )
 
+// An era is a range of terms in which each holder continues from the last. A copy starts cold if a
+// failover lacked the previous holder's buckets, and its Loss records their version. A branch is a
+// history whose quota spend is counted separately, and lineage is the records of that spend.
+
 // Contents are the buckets of a copy outside a store.
 type Contents struct {
 	States   []store.State
@@ -148,9 +152,10 @@ func (c *Copy[T]) isConfirmedIn(o *Copy[T]) bool {
 		slices.ContainsFunc(o.Ancestors, func(v Version[T]) bool { return v.Term == c.Last.Term && v.Seq >= c.Confirmed })
 }
 
-// dropSucceeded drops the sync keys (see store.Store.FreezeChanged), and optionally the sliding windows
-// that successor also has. It reports whether there were any. It drops nothing if c has lineage that
-// successor lacks, because c then includes a third copy's spend.
+// dropSucceeded drops the sync keys, whose requests waited for a replica (see
+// store.Store.FreezeChanged), and optionally the sliding windows that successor also has. It
+// reports whether there were any. It drops nothing if c has lineage that successor lacks, because c
+// then includes a third copy's spend.
 func (c *Contents) dropSucceeded(successor []store.State, dropsWindows bool) bool {
 	isSync, theirs := map[string]bool{}, map[string]store.State{}
 	for _, st := range successor {

@@ -225,8 +225,9 @@ func (a *Agreement) Advance(now bucket.Instant, local Local) {
 // hears it, so an unreachable one never counts. It first waits up to Config.Fence for the remaining
 // holders, which could not hear its vote.
 //
-// If all holders leave, protected voters (rule 4) stay in the set, so that any quorum can restart.
-// Others resign after stopTogether, so that the last can finish their requests.
+// If all holders leave, protected voters (those with a disk: see rule 4) stay in the set, so that
+// any quorum can restart. Others resign after stopTogether, so that the last can finish their
+// requests.
 func (a *Agreement) updateStatus(now bucket.Instant, local Local) {
 	t := a.table
 	s, since := &t.self.status, now-bucket.Instant(t.fences.Timeout())

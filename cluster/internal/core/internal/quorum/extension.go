@@ -139,7 +139,7 @@ type Fences struct {
 	// As of the last advance.
 	advancedAt bucket.Instant
 	mayExtend  bool
-	quiet      []*member // see isQuiet; sorted by ID
+	quiet      []*member // extended, and possibly silent: see isQuiet; sorted by ID
 }
 
 // Own returns how long this node may serve after a quorum last heard it.

@@ -127,8 +127,8 @@ func (t *Table) HasSilentStayer(now bucket.Instant) bool {
 	return slices.ContainsFunc(t.voters, isSilentStayer) || slices.ContainsFunc(t.missingNonVoters, isSilentStayer)
 }
 
-// IsMissing reports whether id is absent, but may still be running. A protected voter that has exited
-// is not, although it counts.
+// IsMissing reports whether id is absent, but may still be running. A protected voter (one with a
+// disk: see rule 4) that has exited is not, although it counts.
 func (t *Table) IsMissing(id ring.Member) bool {
 	m := t.roster.all[id]
 	return m != nil && m.state == missing

@@ -60,7 +60,7 @@ type member struct {
 
 	voter     Voter // its entry in the set, or zero
 	presumed  bool  // votes until a set is agreed
-	counts    bool  // a voter that is not excluded
+	counts    bool  // a voter that is not excluded, as by evidence of its exit
 	announced bool  // heartbeats report its exit
 
 	exitedUnseen bool           // out of contact before its exit, so it may have voted elsewhere

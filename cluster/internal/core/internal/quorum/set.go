@@ -33,7 +33,7 @@ type Set struct {
 	Voters []Voter // sorted by ID; empty if the set is open
 	Target int     // the intended size; voters beyond it are replacements
 	Grown  bool    // this set or an earlier one had minVoters
-	Down   Voter   // the stepped-down holder, not necessarily a voter, or zero
+	Down   Voter   // the unhealthy holder that has given up its partitions, not necessarily a voter, or zero
 }
 
 // IsOpen reports whether all holders count: see rule 8 in doc.go.

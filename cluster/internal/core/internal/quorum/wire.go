@@ -47,7 +47,7 @@ type status struct {
 	vote
 
 	fence     fenceStatus
-	silentFor time.Duration // the age of a silence (silence.go) whose holders are returning their copies, or 0
+	silentFor time.Duration // since holders went missing that are returning their copies (silence.go), or 0
 	acks      []ackReport
 }
 
