@@ -206,7 +206,9 @@ func (steady) arrive(now Instant, p *Plan, debt int64, _ time.Duration) (b Bucke
 	return b
 }
 
-// slack returns the most that r can refund.
+// slack returns the most units that the take with receipt r can refund: the lowest debt since then,
+// because refill has replaced the rest. since is the units by which anything but refill has lowered
+// the debt.
 func (steady) slack(now Instant, p *Plan, b Bucket, r Receipt, since int64) int64 {
 	return r.minDebt(p, max(p.ceil(now), p.lastTake(b.at)), since)
 }

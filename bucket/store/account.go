@@ -12,8 +12,9 @@ import (
 // This file splits a key's quota spend by the copy of the partition that admitted it, so that a
 // merge after a network partition counts each token once.
 
-// maxShares bounds a key's shares (see branch.go). The oldest are coalesced into one, and then
-// merge by maximum instead of adding up.
+// maxShares bounds a key's shares. A share is its spend on one branch, the history of one diverged
+// copy: see branch.go. The oldest are coalesced into one, and then merge by maximum instead of
+// adding up.
 const maxShares = 8
 
 // hasAccount reports whether st is a quota or window, whose spend adds up across branches.
@@ -51,7 +52,7 @@ func (a *account) sumEarlierShares() (sum int64) {
 }
 
 // allShares returns the spend on each branch, including present, the current one. It omits the debt
-// that a cold start only assumed.
+// that was only assumed, after a failover lost the bucket.
 func (a *account) allShares(present uint64) map[uint64]int64 {
 	all := map[uint64]int64{}
 	maps.Copy(all, a.shares)
@@ -110,7 +111,7 @@ func groupByAccount(states []State) *partitionCopy {
 			if st.HasHistory() {
 				c.others = append(c.others, State{Key: st.Key, Limit: st.Limit, Penalty: st.Penalty})
 			}
-			if a := c.account(accountOf(st)); st.Debt > a.debt.Debt { // a replica may have a second copy: see parked.go
+			if a := c.account(accountOf(st)); st.Debt > a.debt.Debt { // a replica may also have it under a former limit: see parked.go
 				a.debt = *st
 			}
 		}

@@ -7,7 +7,9 @@ import (
 	"github.com/noriahq/noria/bucket/internal/steps"
 )
 
-// This file changes buckets outside a normal check: refunds, partial takes and late charges.
+// This file changes buckets outside a normal check: refunds, partial takes and late charges. Waived
+// debt is the part beyond a lowered burst, and a parked record has a key's debt under a former
+// limit.
 
 // Credit refunds r.Cost tokens, for callers that were overcharged and have no reservation to settle.
 // It never overfills the bucket or refunds leased tokens. It returns the tokens refunded, rounded

@@ -7,8 +7,8 @@ import (
 	"github.com/noriahq/noria/bucket/internal/steps"
 )
 
-// After a cold start, keys with ColdStart Empty are assumed to have spent everything. This file
-// reverses that assumption.
+// After a cold start, a failover that lost a partition's buckets, keys with ColdStart Empty are
+// assumed to have spent everything. This file reverses that assumption.
 
 // An assumedTable tracks how much of each debt a cold start (see SetCold) merely assumed, so it can
 // be dropped when the lost buckets return. Each amount is a bucket that refills and expires with its
@@ -109,7 +109,8 @@ func (t *assumedTable) merge(now bucket.Instant, i int, r *record, st *State, ow
 	}
 }
 
-// importAmount converts an assumed amount from st. In a sliding window it is the oldest step.
+// importAmount converts an assumed amount from st. In a sliding window it is the oldest step (log
+// entry).
 func (t *assumedTable) importAmount(now bucket.Instant, r *record, st *State, units int64) bucket.Bucket {
 	plan := t.plans.at(r.plan())
 	if units <= 0 || !plan.Slides() {

@@ -128,7 +128,7 @@ func (s *Store) restoreAccount(now bucket.Instant, part int, id accountID, here 
 	if share, isShared := theirs[here.branch]; isShared {
 		spent = max(earlier-ours[here.branch]+share, 0)
 	}
-	if st.Assumed <= 0 || st.Debt < spent { // assumed debt is not summed, and merges by maximum
+	if st.Assumed <= 0 || st.Debt < spent { // debt presumed for a lost bucket is not summed, and merges by maximum
 		st.Debt = spent
 	}
 	if st.Debt == 0 {
@@ -177,8 +177,8 @@ func (s *Store) shareImporter(key, share string) stateImporter {
 
 // The methods below require the shard lock.
 
-// debtKey returns the key of the record that has key's debt for the plan's period: its bucket, or a
-// parked record (see parked.go).
+// debtKey returns the key of the record that has key's debt for the plan's period: its bucket, or
+// the parked record that keeps it while the key is under another limit.
 func (s *Store) debtKey(now bucket.Instant, part int, key string, number planNumber) string {
 	owner, l := withoutPeriod(key), s.plans.at(number).Limit()
 	r := s.table.find(part, owner)

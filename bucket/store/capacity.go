@@ -22,8 +22,8 @@ type capacity struct {
 	keepQuotas bool
 	forcing    atomic.Int64 // imports in progress that must fit: see Store.importKept
 	keys       atomic.Int64
-	quotas     atomic.Int64 // see isQuota
-	internal   atomic.Int64 // records with countNever
+	quotas     atomic.Int64 // buckets whose spend an eviction would lose for long: see isQuota
+	internal   atomic.Int64 // metadata and last-period records, which have countNever
 	perLimit   limitSketch  // last, because it is large
 }
 

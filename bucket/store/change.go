@@ -17,15 +17,16 @@ type Change struct {
 	// Replaces means that the bucket's debt may be lower than the replica's, after a refund, reset,
 	// replacement or limit change. The replica uses Replace if it knows that no newer Change
 	// arrived first. Otherwise it uses Follow, which can overcount but never undercount. A full
-	// bucket yields a Change only with Replaces, HasHistory, IDs or Reserved.
+	// bucket yields a Change only with Replaces, IDs, Reserved, or a sliding window log or ban
+	// (HasHistory).
 	Replaces bool
 
 	// IDs are the request IDs charged or refunded since the last Change: the last 64, or a few
 	// hundred while requests wait for replicas.
 	IDs []ChargedID
 
-	// Reserved has the key's changed reservations and holds, about 128 KiB at most. They repeat
-	// until Store.Acknowledge, because Debt includes their tokens.
+	// Reserved has the key's changed reservations and holds (rights to refund a charge), about 128
+	// KiB at most. They repeat until Store.Acknowledge, because Debt includes their tokens.
 	Reserved []Reserved
 
 	// Version is the last reservation change that Reserved covers. Only Store.Acknowledge uses it.

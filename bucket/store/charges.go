@@ -14,8 +14,8 @@ import (
 )
 
 // A multi-limit check contacts all holders concurrently. If one denies, the others must refund.
-// Meanwhile the client may retry with the same request IDs on other nodes. Each try is an Attempt.
-// The rules are:
+// Meanwhile the client may retry with the same request IDs on other nodes. Each try is an Attempt,
+// and a hold is its right to refund a charge. The rules are:
 //
 //   - Each attempt has a hold on each of its charges. A duplicate attempt holds the original charge.
 //   - A charge is refunded when its last hold is released.

@@ -109,8 +109,8 @@ func (c *closer) closeBudget(now bucket.Instant, part int, key string) {
 	s.extras.forbidReturns(s.table.shardIndex(part), r)
 }
 
-// closeShares moves shares to the closing records. Otherwise Restore would double-count a period
-// that two branches closed.
+// closeShares moves shares, the spend per diverged copy (branch), to the closing records. Otherwise
+// Restore would double-count a period that two branches closed.
 func (c *closer) closeShares(now bucket.Instant, part int, shares []string) {
 	t, successors := &c.s.table, map[accountID]accountID{}
 	for _, r := range t.shardOf(part).recordsOf(t.numberOf(part), t.width) {

@@ -69,7 +69,7 @@ func (s *Store) Cold(part int) (since bucket.Instant, cold bool) { return s.cold
 
 // DropRates removes a partition's rate and sliding window buckets, and returns their count. Use it
 // on a stale copy of a cold partition, so these keys follow their ColdStart. Quotas, fixed windows,
-// slots and penalized keys stay. Replicas are not notified.
+// slots and keys with current or recent bans stay. Replicas are not notified.
 func (s *Store) DropRates(part int) (dropped int) {
 	if !s.table.hasPartition(part) {
 		return 0

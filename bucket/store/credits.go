@@ -15,7 +15,7 @@ import (
 type credits struct {
 	refunded          uint64
 	forgotten         uint64 // by resets, evictions and limit changes
-	refundedInOneCopy uint64 // the part of refunded that is for inOneCopy charges
+	refundedInOneCopy uint64 // the part of refunded for charges that only one of two merged copies had
 }
 
 // since returns the tokens by which a charge's refund has shrunk since then, without refill.
@@ -111,7 +111,8 @@ func (rf *refunds) maxRefund(now bucket.Instant, r *record, c *charge) int64 {
 	return min(c.least, rf.lowestDebt(now, rf.table.shardIndex(c.part), r, r.bucket))
 }
 
-// recordRefund records a rollback or a settlement. slack is as in debtList.noteRefund.
+// recordRefund records a rollback or a settlement. slack is a lower bound on the debt since its
+// tokens were taken.
 func (rf *refunds) recordRefund(i int, r *record, slack, units int64, inOneCopy bool) {
 	k := rf.chargesOf(i, r)
 	if k == nil {

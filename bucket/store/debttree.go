@@ -10,7 +10,7 @@ import (
 // lower ever since, but never below 0: a full bucket discards refill. So a refund returns at most
 // the lowest debt since its tokens were taken, and in turn lowers the debts recorded since then.
 
-// A refundable is a reservation or a charge.
+// A refundable is a reservation, or a charge that a multi-limit check may still roll back.
 type refundable interface {
 	comparable
 	leafIndex() *int // in its debtList's tree, 0 if it is not listed

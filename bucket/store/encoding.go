@@ -15,8 +15,10 @@ import (
 )
 
 // This file has the encoding of every kind of record, which recordkind.go defines. Peers and state
-// files contain these bytes, so they must never change. Integers are big-endian, and sizes in bytes
-// are in parentheses.
+// files contain these bytes, so they must never change. Parked and closing records keep a key's
+// debt under a former limit and in the last period. Shares, branches, ancestors and losses are
+// metadata for merging diverged copies. Integers are big-endian, and sizes in bytes are in
+// parentheses.
 //
 //	kind      key                                    State.Debt
 //	bucket    any UTF-8                              the debt
@@ -269,8 +271,8 @@ func isCostID(id string) bool { return strings.HasPrefix(id, costMark) }
 
 // Reservations and holds.
 
-// holdRound is added to the Round of a hold. No reservation reaches it, so a request cannot pass for
-// a hold by its choice of ID.
+// holdRound is added to the Round of a hold, the right to roll back a charge. No reservation
+// reaches it, so a request cannot pass for a hold by its choice of ID.
 const holdRound = 1 << 62
 
 func (r *Reserved) kind() recordKind {

@@ -255,8 +255,8 @@ func (s *Store) isFull(now bucket.Instant, i int, r *record) bool {
 }
 
 // canDrop reports whether r is full and removing it has no effect. It would have one if a replica
-// lacks a refund, the key would start empty or has a history, or its waiver could count again under
-// a larger burst.
+// lacks a refund, the key would start empty or has a sliding window log or recent bans, or its
+// waiver (debt beyond a lowered burst) could count again under a larger burst.
 func (s *Store) canDrop(now bucket.Instant, i int, r *record) bool {
 	return s.isFull(now, i, r) && r.bits&lowered == 0 && !s.isCold(now, i, r) && s.extras.waiverOf(i, r).Units == 0 &&
 		!s.extras.hasHistory(i, r)

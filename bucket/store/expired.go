@@ -9,9 +9,9 @@ import (
 )
 
 // An expired reservation's tokens count as spent, and it stops counting against MaxReservations. It
-// stays refundable, in its key's returnList, so a late settlement follows the usual rule: no refund
-// of tokens that refill, a reset or a new period has replaced. Each store expires its own copy,
-// without a message.
+// stays in its key's list of refundable reservations (returnable), so a late settlement follows the
+// usual rule: no refund of tokens that refill, a reset or a new period has replaced. Each store
+// expires its own copy, without a message.
 
 // SettleGrace is how long an expired reservation, other than a concurrency slot, can still be
 // settled. A Store keeps about MaxReservations of them, 8,192 per key, and drops the oldest beyond

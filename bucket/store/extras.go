@@ -7,7 +7,9 @@ import (
 	"github.com/noriahq/noria/bucket"
 )
 
-// Leases, reservations and bans live in a side table, which keeps ordinary records small.
+// Leases, reservations and bans live in a side table, which keeps ordinary records small. It also
+// has waivers, the debt beyond a lowered burst. A reservation is returnable while it can still
+// refund tokens.
 
 // extras is the side data that few records need.
 type extras struct {

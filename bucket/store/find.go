@@ -13,9 +13,14 @@ import (
 	"github.com/noriahq/noria/bucket/keyparts"
 )
 
-// This file lists and inspects keys without charging them. It skips frozen partitions.
+// This file lists and inspects keys without charging them. It skips frozen partitions, which are
+// not served here.
+//
+// A key may own parked records, which keep its debt under quotas and windows that it has switched
+// away from (parked.go). They are listed under that key, their owner.
 
-// A Pattern selects keys that consist of parts, as package keyparts describes them.
+// A Pattern selects keys that consist of parts. Each part is a length, a separator byte (its mark)
+// and a text: see package keyparts.
 type Pattern struct {
 	// Prefix begins the key. It ends where a part ends.
 	Prefix string `json:"prefix"`
@@ -176,7 +181,8 @@ type Level struct {
 	Left     int64         `json:"left"`
 	Full     time.Duration `json:"full_ns"` // time until an idle bucket is full, or Never; 0 for slots
 
-	// Unknown means that part of this period's spend, or a ban, may be missing: see SetUnknown.
+	// Unknown means that part of this period's spend, or a ban, may be missing after a failover:
+	// see SetUnknown.
 	Unknown bool `json:"unknown,omitempty"`
 
 	// Penalty is the key's ban, and its count of recent bans. During a ban, Left is 0.

@@ -9,7 +9,7 @@ import (
 )
 
 // A key's history is its state besides the debt: the steps (timestamped takes) of a sliding window,
-// and its Penalty.
+// and its Penalty (current and recent bans).
 
 // HasHistory reports whether st has steps or a penalty. Such a State matters even without a debt.
 func (st *State) HasHistory() bool { return st.Steps != "" || st.Penalty != Penalty{} }
@@ -133,6 +133,7 @@ func (xs *extraTable) clearSpend(now bucket.Instant, i int, r *record) int64 {
 	}
 	open := map[steps.TakeID]int64{}
 	if l := xs.returnableOf(i, r); l != nil {
+		// least is res's maximum refund.
 		for res, least := range l.all {
 			open[res.take] = bucket.AddDebts(open[res.take], res.cost)
 			if res.state == expired { // it can still be settled

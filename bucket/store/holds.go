@@ -10,7 +10,10 @@ import (
 	"github.com/noriahq/noria/bucket/internal/steps"
 )
 
-// This file replicates refundable charges, so that an attempt can still roll back after a failover.
+// This file replicates refundable charges, so that an attempt (one try of a multi-limit check) can
+// still roll back after a failover. A hold is its right to refund one charge, and releasing the
+// last hold refunds it. A final charge is not refundable. A round counts the uses of a reservation
+// ID.
 
 // A holdState is a hold as stores exchange it. A Sync charge replicates together with its holds,
 // and a refund with the last release.

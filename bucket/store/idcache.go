@@ -9,8 +9,8 @@ import (
 )
 
 // An idCache deduplicates requests by ID. It caches only charged requests, so denied ones can be
-// retried. It is bounded by size and age, and drops the oldest first. The IDs of NewCostID have
-// their own bound, so they cannot displace others.
+// retried. It is bounded by size and age, and drops the oldest first. The IDs of NewCostID, which
+// report incurred costs, have their own bound, so they cannot displace others.
 type idCache struct {
 	mu      sync.Mutex
 	age     time.Duration
@@ -19,7 +19,7 @@ type idCache struct {
 	costs   idRing // for the IDs of NewCostID
 	changes idChanges
 
-	syncKeys map[int]map[string]bool // by frozen partition: see Store.FreezeChanged
+	syncKeys map[int]map[string]bool // by unserved partition, the keys whose requests waited for a replica
 }
 
 // An idRing is a ring buffer of entries, addressed by sequence number.

@@ -24,8 +24,9 @@ type ChargedID struct {
 // A Store remembers one ID of NewCostID for every costIDShare other IDs.
 const costIDShare = 4
 
-// ExportIDs returns a partition's cached request IDs, oldest first, with cost IDs before the
-// others. The partition may be frozen. For Refunded entries, see FreezeChanged.
+// ExportIDs returns a partition's cached request IDs, oldest first, with those of NewCostID before
+// the others. The partition may be frozen (not served here). For Refunded entries, see
+// FreezeChanged.
 func (s *Store) ExportIDs(now bucket.Instant, part int) []ChargedID {
 	m := &s.ids
 	m.mu.Lock()

@@ -35,8 +35,8 @@ type Lending struct {
 // (Bertsekas and Gallager, Data Networks, 6.5.2), with local callers as one more borrower of
 // unbounded demand.
 //
-// A key's leases total at most r.Limit.MaxLent. Lost leases count until the bucket has been full,
-// so leasing never costs more than one second of refill.
+// A key's leases total at most r.Limit.MaxLent. Leases that expired unreturned count until the
+// bucket has been full, so leasing never costs more than one second of refill.
 //
 // A Cost of 0 ends the lease. Otherwise it lasts slightly longer than ln.For, for clock drift, and
 // unreturned tokens then count as spent. A stale Lending has no effect and gets Leased -1. If the
@@ -60,8 +60,8 @@ func (s *Store) Lend(now bucket.Instant, part int, r *bucket.Request, ln *Lendin
 	return d, err
 }
 
-// tryLend is one attempt of Lend. It marks the record as lowered, so that the replica accepts
-// returned tokens. done is false if a new key does not fit.
+// tryLend is one attempt of Lend. It marks the record's debt as lowered, so that the replica
+// accepts returned tokens. done is false if a new key does not fit.
 func (s *Store) tryLend(now bucket.Instant, part int, number planNumber, r *bucket.Request, ln *Lending, d *bucket.Decision) (done bool, err error) {
 	sh, now, err := s.lockHeld(now, part)
 	if err != nil {

@@ -7,8 +7,9 @@ import (
 	"github.com/noriahq/noria/bucket"
 )
 
-// A Lineage finds the records that attribute spend to branches (see Store.Branch). A partial copy
-// must include them atomically, or Restore double-counts.
+// A Lineage finds the records that attribute spend to branches, the histories of diverged copies of
+// a partition (see Store.Branch). A partial copy must include them atomically, or Restore
+// double-counts.
 //
 // It is valid until the partition branches or merges, and is safe for concurrent use.
 type Lineage struct {

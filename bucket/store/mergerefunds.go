@@ -11,14 +11,15 @@ import (
 // A merge keeps the larger debt, and a reservation that either copy has settled stays settled. If
 // the larger debt comes from the copy in which the reservation is still open, its refund would be
 // lost for good. So before the merge, each copy applies the refunds of the settlements that only
-// the other has. Sliding windows are exempt, because their steps record refunds. Cancellations are
+// the other has. Sliding windows are exempt, because their logs record refunds. Cancellations are
 // not exchanged: one frees the ID, so the other copy's reservation may belong to a retry that was
 // admitted.
 //
-// A quota's refund lowers the share of the branch on which it was made (see branch.go). It must
-// lower the same share in the other copy, or the sum would count the refund twice. Stores do not
-// exchange that branch, so an imported refund is attributed to the current branch of its copy. If
-// it was made on an earlier branch, the merge may overcount spend, but never undercounts it.
+// Each diverged copy is a branch, and a key's spend on it is its share (see branch.go). A quota's
+// refund lowers the share of the branch on which it was made. It must lower the same share in the
+// other copy, or the sum would count the refund twice. Stores do not exchange that branch, so an
+// imported refund is attributed to the current branch of its copy. If it was made on an earlier
+// branch, the merge may overcount spend, but never undercounts it.
 
 // A missingRefund is a refund that an incoming copy lacks.
 type missingRefund struct {

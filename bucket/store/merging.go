@@ -11,7 +11,8 @@ import (
 // copy's spend. So a charge that only one copy has is refunded at most down to the other copy's
 // debt. A charge from before they diverged is in both, and is refunded in full.
 
-// A pendingMerge is a partition import in progress: first buckets, then holds.
+// A pendingMerge is a partition import in progress: first buckets, then holds, the rights to refund
+// their charges.
 type pendingMerge struct {
 	wasEmpty bool                    // no local buckets, so there is only one copy
 	owed     map[shardKey]int64      // local debts before the merge

@@ -149,8 +149,8 @@ func (s *Store) Drop(part int) int {
 	return len(records)
 }
 
-// Export returns a partition's buckets, omitting full ones unless they have a history (see
-// State.HasHistory) or would start empty (see SetCold). It blocks checks on the shard.
+// Export returns a partition's buckets, omitting full ones unless they have a sliding window log or
+// bans (State.HasHistory) or would start empty (see SetCold). It blocks checks on the shard.
 func (s *Store) Export(now bucket.Instant, part int) []State {
 	if !s.table.hasPartition(part) {
 		return nil
@@ -212,9 +212,9 @@ func (s *Store) Import(now bucket.Instant, part int, states []State) error {
 // Reservations stay refundable, unlike when Import adopts another copy's debt, which may not
 // include them.
 //
-// If the states announce a later branch (see Branch), the replica first ends its own, as the holder
-// has. The holder sends the spend per branch only for keys that change, so otherwise the spend of
-// the other keys would count as new.
+// If the states announce a later branch (a separately counted history: see Branch), the replica
+// first ends its own, as the holder has. The holder sends the spend per branch only for keys that
+// change, so otherwise the spend of the other keys would count as new.
 func (s *Store) Follow(now bucket.Instant, part int, states []State) error {
 	var err error
 	if m := decodeMetadata(states...); m.hasBranch {
@@ -283,7 +283,7 @@ func (s *Store) mergeState(now bucket.Instant, part int, number planNumber, st *
 	if plan.HasSlots() {
 		return true // the state only carries reservations
 	}
-	if isCopy { // a holder sends its parked records (see parked.go) itself, so a replica neither parks nor resumes
+	if isCopy { // a holder sends the debts of former limits (parked.go) itself, so a replica leaves them alone
 		defer s.mergeParked(now, part, st.Key)
 	}
 	incoming, r := plan.Arrive(now, st.Debt, st.Left), s.table.find(part, st.Key)

@@ -14,8 +14,8 @@ import (
 // that key owns. The key resumes the debt if it switches back. See "Another period" in
 // bucket/proofs.go.
 //
-// A parked record shares its owner's tag, so looking up a new key already loads the index entries
-// of its parked records.
+// A parked record shares its owner's tag (the hash in the shard's index), so looking up a new key
+// already loads the index entries of its parked records.
 
 // maxParked bounds a key's parked records. Beyond it, the first to expire is evicted.
 const maxParked = 16

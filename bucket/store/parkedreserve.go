@@ -2,12 +2,17 @@ package store
 
 import "github.com/noriahq/noria/bucket"
 
-// This file keeps reservations correct when their key switches limits and its debt is parked: see
-// parked.go.
+// When a key switches to a limit with another period, such as from daily to monthly, its debt is
+// parked: kept in a separate record, p, so that switching limits cannot erase spend. The key, p's
+// owner, resumes that debt if it switches back before the period ends (parked.go). This file keeps
+// reservations correct across both switches.
 
 // A parked debt includes the reservations active at that time. Each is copied, with its ID, to the
 // parked key. The copy is renewed, settled and canceled with the original, so the parked debt
 // reflects the final cost.
+//
+// A reservation is returnable while it can still refund tokens. The variable least is its maximum
+// refund: the bucket's lowest debt since the reservation was made.
 //
 // The methods below require the shard lock.
 
@@ -59,7 +64,7 @@ func (rs *reservations) copiesOf(now bucket.Instant, part int, key, id string) (
 	return copies
 }
 
-// endCopies cancels p's reservations. Its debt stays.
+// endCopies cancels p's reservations, which is the state undone. Its debt stays.
 func (rs *reservations) endCopies(i int, p *record) {
 	if rs.extras.returnableOf(i, p) != nil {
 		for _, copied := range rs.extras.endReturnableFrom(i, rs.byShard[i].byKey[rs.table.shardKey(p)], 0) {
@@ -68,6 +73,7 @@ func (rs *reservations) endCopies(i int, p *record) {
 	}
 }
 
+// reservedSinceParking returns key's returnable reservations that have no copy under p.
 func (rs *reservations) reservedSinceParking(now bucket.Instant, part int, key string, p *record) (later []*reservation) {
 	k := rs.ofKey(now, part, key)
 	if k == nil {
@@ -103,6 +109,7 @@ func (rs *reservations) resume(now bucket.Instant, part int, r, p *record) {
 	rs.extras.endReturnableFrom(i, k, 0)
 	resume := func(res *reservation, least int64) {
 		rs.moveToPlan(res, r.plan())
+		// Only a rate sets aside (waives) debt beyond a lowered burst, and p is a quota or window.
 		res.waived = 0
 		rs.extras.makeReturnable(now, i, r, res, least)
 		rs.queueChange(i, res)

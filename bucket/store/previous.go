@@ -18,7 +18,7 @@ type Closing struct {
 	start, End time.Time    // of the period, in UTC
 	Spent      int64
 	Reserved   int64 // by calls of that period that are still running, besides Spent
-	Unknown    bool  // the partition may lack spend: see SetUnknown
+	Unknown    bool  // a failover may have lost spend: see SetUnknown
 }
 
 func (c *closer) scanShard(now bucket.Instant, i int, prefix string, searched []byte) map[string]Closing {
@@ -52,6 +52,8 @@ func (c *closer) describe(now bucket.Instant, part int, r *record) Closing {
 		start: plan.PreviousWindowStart(now), End: closingEnd(r.key()), Unknown: c.s.lossOf(part).Term > 0,
 	}
 	if copies := rs.ofKey(now, part, r.key()); copies != nil {
+		// The record has copies of that period's unsettled reservations. least is the maximum
+		// refund.
 		for copied, least := range copies.returnable.all {
 			if res := rs.find(now, part, one.Key, copied.id); res != nil && res.state == active { // a replica may have copied it too early
 				one.Reserved = min(one.Reserved+min(copied.cost, least), r.bucket.Debt())

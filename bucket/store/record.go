@@ -25,8 +25,8 @@ func (s *Store) findOrAddRecord(now bucket.Instant, part int, tag uint32, number
 	return rec
 }
 
-// openRecord is findOrAddRecord for writing. It refreshes the record, and saves or restores its
-// debt if the period changes: see parked.go.
+// openRecord is findOrAddRecord for writing. It refreshes the record, and saves (parks) or restores
+// its debt if the limit's period changes: see parked.go.
 func (s *Store) openRecord(now bucket.Instant, part int, number planNumber, r *bucket.Request) *record {
 	tag := s.table.tagFor(part, r.Key)
 	if s.checkNewQuota(part, number, r.Key) != nil {

@@ -15,13 +15,13 @@ const (
 	kindClosing                       // a budget's debt in the previous period: see closing.go
 	kindShare                         // the part of a key's debt that one diverged copy (branch) admitted: see branch.go
 	kindBranch                        // the partition's current branch
-	kindAncestor                      // see Ancestor
-	kindLoss                          // see Loss
+	kindAncestor                      // an earlier copy that the partition includes: see Ancestor
+	kindLoss                          // the version of buckets that a failover lost: see Loss
 	kindNewMetadata                   // partition metadata of a later release, which is passed on unread
 
 	kindReservation     // an ordinary reservation or slot
 	kindReservationCopy // a reservation's copy under a parked or closing record: see parkedreserve.go
-	kindHold            // see Hold
+	kindHold            // the right to refund a charge: see Hold
 
 	kindCount
 )
@@ -60,7 +60,7 @@ func (k recordKind) rules() *kindRules { return &kindTable[k] }
 type recordScope uint8
 
 const (
-	scopeRequest   recordScope = iota // requests name its key; only such a bucket can start cold
+	scopeRequest   recordScope = iota // requests name its key; only such a bucket can start empty after a loss
 	scopeOwner                        // it is attached to a request's key, its owner, and is found through that key
 	scopePartition                    // it is merge metadata of the partition: see WithoutLineage
 )

@@ -28,7 +28,8 @@ type Recovery struct {
 	Since     bucket.Instant
 
 	// WritesOff means that other lost buckets cannot return. Their partitions then behave as merely
-	// cold, unless they include an outdated copy: see MarkOutdated.
+	// cold, where keys restart full or empty by their ColdStart, unless they include an outdated
+	// copy: see MarkOutdated.
 	WritesOff bool
 }
 

@@ -7,7 +7,8 @@ import (
 	"github.com/noriahq/noria/bucket"
 )
 
-// This file rolls back the charges of a failed attempt: see charges.go.
+// This file rolls back the charges of a failed attempt, one try of a multi-limit check: see
+// charges.go.
 
 // A Hold is an attempt's right to refund one of TakeFor's charges with Store.Refund.
 type Hold struct {
@@ -111,6 +112,7 @@ func (s *Store) refundCharge(now bucket.Instant, c *charge) {
 		return
 	}
 	s.extras.refresh(now, i, r)
+	// slack excludes the tokens that refill or a reset has already replaced.
 	slack := s.refunds.maxRefund(now, r, c)
 	if c.refundedUnits = r.bucket.Credit(now, c.plan, min(c.receipt.Units(), slack)); c.refundedUnits <= 0 {
 		return
@@ -126,7 +128,7 @@ func (s *Store) refundCharge(now bucket.Instant, c *charge) {
 }
 
 // holdCharge adds the attempt's hold to item's new charge or, for a duplicate request, to the
-// original. round is the Reserved.Round of the reservation that item made, or 0.
+// original. round is the use count of the ID of the reservation that item made, or 0.
 func (tx *txn) holdCharge(item *Item, round uint64) {
 	r, part := item.Request, item.Partition
 	if item.receipt.Units() == 0 {

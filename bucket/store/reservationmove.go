@@ -9,8 +9,9 @@ import (
 )
 
 // This file exports reservations and merges imported ones. If two have the same key and ID, the
-// higher Reserved.Round wins. Within a round, a settled or canceled reservation wins over an open
-// one.
+// higher Reserved.Round, which counts the uses of that ID, wins. Within a round, a settled or
+// canceled reservation wins over an open one. A reservation is returnable while it can still refund
+// tokens.
 
 // export fills in the fields that do not depend on the bucket.
 func (res *reservation) export(now bucket.Instant, p *bucket.Plan) Reserved {

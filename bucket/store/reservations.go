@@ -47,8 +47,8 @@ type reservation struct {
 	// refunds these units first, as if they had never been consumed.
 	waived int64
 
-	// settledOn is the branch (see Store.Branch) of its settlement, or a later one; 0 for the
-	// present one. See mergerefunds.go.
+	// settledOn is the branch (the history of a diverged copy: see Store.Branch) of its settlement,
+	// or a later one; 0 for the present one. See mergerefunds.go.
 	settledOn uint64
 
 	// endedUnder is an ended reservation's plan. Once it is set, a Captured may call export without a lock.
@@ -71,7 +71,7 @@ type keyReservations struct {
 	slotsDue   slotHeap       // their reservations
 	last       bucket.Instant // when the last slot expires
 	returnable returnList     // refundable reservations, active or expired
-	isSync     bool           // its last reservation had needsConfirmation, here or at a former holder
+	isSync     bool           // its last reservation waited for a replica, here or at a former holder
 
 	unconfirmed unconfirmedList
 }

@@ -85,7 +85,8 @@ func (tx *txn) makeReservationRoom() error {
 	return nil
 }
 
-// reserve adds item's reservation and returns its round, or 0 for a renewal.
+// reserve adds item's reservation and returns its round (the use count of its ID), or 0 for a
+// renewal.
 func (tx *txn) reserve(item *Item) (round uint64) {
 	r := item.Request
 	switch {
@@ -98,8 +99,9 @@ func (tx *txn) reserve(item *Item) (round uint64) {
 	return 0
 }
 
-// cancelReservation cancels c's reservation, and reports whether it was active. The caller refunds
-// c. Comparing rounds keeps a late cancellation from hitting a newer reservation with that ID.
+// cancelReservation cancels the reservation of c, a charge that is being rolled back, and reports
+// whether it was active. The caller refunds c. Comparing rounds keeps a late cancellation from
+// hitting a newer reservation with that ID.
 func (s *Store) cancelReservation(now bucket.Instant, c *charge) bool {
 	res := s.reservations.find(now, c.part, c.perKey.key.key, c.id)
 	if res == nil || res.state != active || res.round != c.round {

@@ -9,8 +9,8 @@ import (
 	"github.com/noriahq/noria/bucket"
 )
 
-// Reserved is a reservation or a Hold, possibly ended, as stores exchange it. It has amounts and
-// durations, but no clock readings.
+// Reserved is a reservation or a Hold (the right to refund a charge), possibly ended, as stores
+// exchange it. It has amounts and durations, but no clock readings.
 type Reserved struct {
 	Key, ID string
 	Limit   bucket.Limit
@@ -31,8 +31,8 @@ type Reserved struct {
 	Debt int64
 
 	// Charged is the final cost if Settled. While the reservation is active, it is how many
-	// refunded tokens would go to State.Waived. Canceled means that it was canceled, and counts as
-	// never made.
+	// refunded tokens would go to State.Waived, the debt beyond a lowered burst. Canceled means
+	// that it was canceled, and counts as never made.
 	Charged           int64
 	Settled, Canceled bool
 

@@ -4,7 +4,8 @@ import "github.com/noriahq/noria/bucket"
 
 // A returnList is the debtList of a key's unsettled reservations. A reservation is returnable, that
 // is, refundable, while it is listed. Settling it for less leaves the bucket as if the final cost
-// had been reserved from the start.
+// had been reserved from the start. Each has a maximum refund, least: the bucket's lowest debt
+// since it was made.
 type returnList struct{ debtList[*reservation] }
 
 func (res *reservation) leafIndex() *int { return &res.leaf }

@@ -3,7 +3,7 @@ package store
 import "github.com/noriahq/noria/bucket"
 
 // A settlement charges the cost in excess of a reservation, or refunds the unused part if that is
-// still refundable (see returnList). It ignores canceled reservations.
+// still refundable (returnable: see returnList). It ignores canceled (undone) reservations.
 
 // Settle records a reservation's final cost, or renews it. It returns the errors of st.Check,
 // ErrMoved if the partition is not held here, and ErrFull if an excess cost needs a bucket that
@@ -122,7 +122,7 @@ func (s *Store) refundUnused(now bucket.Instant, part int, res *reservation, st 
 		return 0
 	}
 	returnable.lowerFrom(res, units)
-	if waived > 0 || res.waived > 0 { // most includes units that the bucket does not owe
+	if waived > 0 || res.waived > 0 { // most includes waived units, beyond a lowered burst, which the bucket does not owe
 		most = 0
 	}
 	s.refunds.recordRefund(i, r, most, units, false)
@@ -149,8 +149,8 @@ func (s *Store) settleCopies(now bucket.Instant, part int, st *bucket.Settlement
 // Expire ends expired reservations and returns their number. Other methods notice an expiry anyway. Call it every
 // second or so, to keep memory small and Stats exact.
 //
-// After the first call, holds expire by the now of the latest call, not by that of other methods.
-// So the caller can extend them by passing an earlier time.
+// After the first call, holds (rights to refund a charge) expire by the now of the latest call, not
+// by that of other methods. So the caller can extend them by passing an earlier time.
 func (s *Store) Expire(now bucket.Instant) (over int) {
 	s.refunds.expireCharges(now)
 	return s.reservations.endAllOverdue(now)

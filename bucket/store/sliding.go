@@ -32,7 +32,9 @@ func (t *stepTable) idOf(r *record) logID {
 	return logID(maphash.String(t.table.seed, r.key())) + logID(tagPartition(r.tag, t.table.width))
 }
 
-// A packedLog has the Oldest time of a steps.Log in 8 bytes, its Own writer in 4, and its encoding from that time.
+// A packedLog has the Oldest time of a steps.Log in 8 bytes, its writer ID (Own) in 4, and its
+// encoding relative to that time. The writer ID tells this copy's takes from those of other nodes
+// in a merge.
 type packedLog string
 
 func packLog(log *steps.Log) packedLog {
@@ -201,6 +203,8 @@ func (xs *extraTable) syncAfterWrite(now bucket.Instant, i int, r *record, from 
 	}
 	if !from.Slides() {
 		take, below := xs.steps.latest(i, r), int64(0)
+		// least is the lowest debt since res was made, and below is the cost of older ones in the
+		// take.
 		for res, least := range open.all {
 			res.take = 0
 			if least-below >= res.cost { // otherwise refill has replaced some of its tokens

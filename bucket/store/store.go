@@ -73,9 +73,9 @@ type Config struct {
 // A Store keeps the non-full buckets of many keys. It is safe for concurrent use. Calls contend
 // only within a shard, usually one of 1,024.
 type Store struct {
-	// A Store validates a call, locks its shards, and coordinates its parts. It adds, evicts, parks
-	// and merges records itself. Only the closer can reach the Store, to add the records that keep
-	// a budget's last period: see closing.go.
+	// A Store validates a call, locks its shards, and coordinates its parts. It adds, evicts and
+	// merges records itself, and parks the debts of former limits. Only the closer can reach the
+	// Store, to add the records that keep a budget's last period: see closing.go.
 	//
 	//	part           owns                                        may use
 	//	table          the hash table: shards, locks and records   nothing
@@ -239,7 +239,8 @@ func (s *Store) Reset(part int, key string) error {
 
 // resetRecord requires the shard lock.
 func (s *Store) resetRecord(part int, r *record) {
-	// Replication, a cold partition (see SetCold) and extras such as leases need the record to stay.
+	// Replication, a partition whose new keys may start empty (see SetCold) and extras such as
+	// leases need the record to stay.
 	if !s.tracker.isOn() && !s.cold.has(part) && r.bits&hasExtras == 0 {
 		s.dropRecord(s.table.shardIndex(part), r)
 		return

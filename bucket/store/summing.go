@@ -8,7 +8,8 @@ import (
 )
 
 // Merging two diverged copies adds up their spend (see branch.go). That includes the charges of
-// in-flight checks that will roll back, and each of those must be refunded exactly once.
+// in-flight checks that will roll back, and each of those must be refunded exactly once. A hold is
+// such a check's right to a refund, and slack is a charge's maximum refund.
 //
 // Both copies share the spend from before they diverged. A later charge is in one copy only, so it
 // stays refundable. An earlier one is refundable only if it is still open in both, because the

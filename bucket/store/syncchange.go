@@ -10,16 +10,16 @@ import (
 // A Sync request waits until a replica has its change. Changes may already have sent that in a late
 // or lost message, so the request's own message must not depend on the queues that Changes drains.
 //
-// The message also covers the key's spend under former limits (parked.go) and in the previous period
-// (closing.go).
+// The message also covers the key's spend under former limits (parked records) and in the previous
+// period (closing records).
 
 // Change returns key's bucket for synchronous replication. ok is false if there is nothing to
 // replicate. lowers means that tokens were refunded, so the replica must replace its state. The
 // partition may be frozen.
 //
-// The Change includes unacknowledged reservations and holds as far as they fit; Changes returns
-// them too. It also has the state and reservation of id, unless empty, and the request ID changes
-// since the last call of Changes, which then repeats only refunded IDs.
+// The Change includes unacknowledged reservations and holds (rights to refund a charge) as far as
+// they fit; Changes returns them too. It also has the state and reservation of id, unless empty,
+// and the request ID changes since the last call of Changes, which then repeats only refunded IDs.
 func (s *Store) Change(now bucket.Instant, part int, key, id string, lowers bool) (c Change, ok bool) {
 	if !s.table.hasPartition(part) {
 		return Change{Partition: part}, false
@@ -31,9 +31,9 @@ func (s *Store) Change(now bucket.Instant, part int, key, id string, lowers bool
 	return s.copyChange(now, part, key, copyOptions{ids: []string{id}, maxReserved: maxReservedPerChange(key), lowers: lowers})
 }
 
-// TakeChanges combines takeChange and Parked for many requests of one key. ids has one entry,
-// possibly "", per request. The result is about 220 KiB at most, and covers the first count
-// requests, at least one.
+// TakeChanges combines Change and Parked for many requests of one key, and dequeues the key if
+// Changes has nothing to add. ids has one entry, possibly "", per request. The result is about 220
+// KiB at most, and covers the first count requests, at least one.
 func (s *Store) TakeChanges(now bucket.Instant, part int, key string, ids []string, lowers bool) (all []Change, count int) {
 	if !s.table.hasPartition(part) {
 		return nil, len(ids)
@@ -81,7 +81,7 @@ type copyOptions struct {
 	ids         []string // of waiting requests; at most maxReserved/3
 	maxReserved int      // holds and reservations
 	lowers      bool
-	dequeue     bool // see takeChange
+	dequeue     bool // Changes need not repeat the key, unless it had refunds or omitted holds
 }
 
 // copyChange requires the shard lock.

@@ -40,8 +40,8 @@ func (t *table) partitionOf(i int, r *record) int {
 	return i<<t.width | int(tagPartition(r.tag, t.width))
 }
 
-// tagFor returns key's index tag: see tagOf. A parked or closing record has the tag of the key that
-// owns it.
+// tagFor returns key's index tag: see tagOf. A record with a key's debt under a former limit
+// (parked) or in the last period (closing) has the tag of that key, its owner.
 func (t *table) tagFor(part int, key string) uint32 { return t.requestTag(part, ownerOf(key)) }
 
 // requestTag is tagFor for a request's key, which has no owner.

@@ -8,8 +8,9 @@ import (
 	"github.com/noriahq/noria/bucket"
 )
 
-// This file has the entry points for checks. The fast path finds the record by its tag and reuses
-// its plan. Everything else runs as a transaction: see txn.go.
+// This file has the entry points for checks. The fast path finds the record by its tag (a hash of
+// the key) and reuses its plan (the compiled limit). Everything else runs as a transaction: see
+// txn.go.
 
 // Take decides r and, if allowed, takes its cost. Errors wrap ErrKey, ErrLimit, ErrCost, ErrID or
 // ErrReserve for an invalid request, ErrMoved if the partition is not held here, and ErrFull if a

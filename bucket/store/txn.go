@@ -18,10 +18,10 @@ type workingCopy struct {
 	waived     bucket.Waiver
 	hasCost    bool // an item requests tokens
 	replicated bool // such an item is not Ephemeral
-	shared     bool // see overflow.go
+	shared     bool // by the keys beyond Config.LimitKeys: see overflow.go
 	slots      bool // a Concurrency limit, which has no bucket
 
-	parks   bool // the key switches periods and must park its debt: see parked.go
+	parks   bool // the key switches periods, so its debt is saved in a parked record: see parked.go
 	resumes bool // the bucket includes a parked debt
 }
 

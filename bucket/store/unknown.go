@@ -18,10 +18,11 @@ const unknownRetryAfter = 10 * time.Second
 // within it. Both numbers must be below MaxQuota, and Term at least 1. Each merges by maximum.
 type Loss struct{ Term, Round uint64 }
 
-// SetUnknown marks a partition as cold (see SetCold) and unknown. Quota and window requests with
-// ColdStart Empty, and requests with AwaitsCopies, are rejected as Undecided (the key may be within
-// its limit) until the lost state would have expired or SetKnown is called: see Recovery. Unlike in
-// a merely cold partition, they leave the bucket unchanged. It may return ErrFull.
+// SetUnknown marks a partition as cold (its buckets are lost: see SetCold) and unknown. Quota and
+// window requests with ColdStart Empty, and requests with AwaitsCopies, are rejected as Undecided
+// (the key may be within its limit) until the lost state would have expired or SetKnown is called:
+// see Recovery. Unlike in a merely cold partition, they leave the bucket unchanged. It may return
+// ErrFull.
 func (s *Store) SetUnknown(now bucket.Instant, part int, loss Loss) error {
 	s.SetCold(part, now, true)
 	return s.Replace(now, part, encodeLoss(loss))

@@ -9,8 +9,9 @@ import (
 )
 
 // A call waits for its turn: permission to check its limits. It has one Demand per limit, and the
-// turn has a Grant for each, with the limit and cost to use. A learner may have lowered that limit
-// to match the upstream's. A peek reads the buckets without charging.
+// turn has a Grant for each, with the limit and cost to use. A learner (learn.go) may have lowered
+// that limit to match the upstream's rate limit responses. A peek reads the buckets without
+// charging.
 
 type state uint8
 
@@ -39,7 +40,7 @@ type call struct {
 
 	given    bucket.Instant
 	price    float64 // seconds of upstream capacity, billed at its turn
-	probes   bool    // it got its turn without room: see needsProbe
+	probes   bool    // it got its turn without room, to apply a changed limit: see needsProbe
 	took     bool    // its check passed
 	rejected bool    // by the upstream
 }

@@ -7,12 +7,12 @@ import (
 	"github.com/noriahq/noria/bucket"
 )
 
-// A call's real cost is known only when it ends. So its turn, the permission to check its limits,
-// relies on estimates: of the tokens for each limit (Demand), and of its price for fair queuing, in
-// seconds of upstream capacity.
+// A call's real cost, such as an LLM response's tokens, is known only when it ends. So its turn,
+// the permission to check its limits, relies on estimates: of the tokens for each limit (Demand),
+// and of its price for fair queuing, in seconds of upstream capacity.
 
 const (
-	firstDuration   = 50 * time.Millisecond // a longer guess would advance the clock, and come back as credit
+	firstDuration   = 50 * time.Millisecond // a longer guess would advance the fair queue's virtual clock, and come back as credit
 	smoothing       = 0.2                   // the weight of the latest call in a history
 	maxRatio        = 2                     // so that one tiny request with a long response does not inflate the next ones
 	maxRatios       = 64                    // keys in a history; reloads can change them
@@ -114,7 +114,7 @@ func (c *call) priceOf(took time.Duration, cost func(demand int) int64) float64 
 }
 
 // need returns the level at which demand i of c gets its turn. It leaves room for a wrong estimate,
-// as after a cache miss.
+// as after a miss in an LLM provider's prompt cache.
 func (c *call) need(i int) float64 {
 	d, burst := &c.Demands[i], c.limit(i).Burst
 	need := max(c.tenant.history.cost(d), min(d.Cost, burst/2))

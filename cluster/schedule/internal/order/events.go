@@ -12,7 +12,7 @@
 //	s.Observe(now, id, feedback)         // before Done
 //	s.Move(now, id, upstream)            // the call fails over within its turn
 //	s.Done(now, id, used)                // after settling each call that took tokens
-//	s.Levels(now, decisions)             // the result of Effects.Peek; nil if it failed
+//	s.Levels(now, decisions)             // the bucket levels that Effects.Peek requested; nil if that failed
 //	s.NodeLost(now, node)
 //	effects := s.Step(now)               // after any number of events, and at Effects.Wake
 //

@@ -8,15 +8,16 @@ import (
 	"github.com/noriahq/noria/bucket"
 )
 
-// The Scheduler predicts when a bucket has room for the next turn. It starts from a peek, and
-// subtracts the unacknowledged turns.
+// The Scheduler predicts when a bucket has room for the next turn, a call's permission to check its
+// limits. It starts from a peek, which reads the bucket without charging it, and subtracts the
+// turns whose checks are not yet acknowledged.
 
 // A limitState is what a Scheduler knows about one bucket.
 type limitState struct {
 	latest   Demand // of the latest call
 	calls    int    // that refer to it
 	lastUsed bucket.Instant
-	learner  learner
+	learner  learner // of the upstream's real limit, which may be lower than the configured one
 
 	reported  bucket.Limit   // of the latest Change
 	granted   bucket.Limit   // of the latest turn
@@ -25,7 +26,7 @@ type limitState struct {
 
 	doneDue bucket.Instant // see waitForDone; 0 if no Done is awaited
 
-	queued     float64 // tokens of accepted waiters
+	queued     float64 // tokens of waiters that were accepted into the backlog
 	offered    float64 // tokens of unacknowledged turns
 	refundable float64 // tokens that calls with a turn may return
 	reading    reading

@@ -14,8 +14,9 @@ const (
 	minBackoff = 100 * time.Millisecond
 	maxBackoff = 3 * time.Second // the longest pause without Retry-After
 
-	// A probe has twice as long to fail as the last failure took, within these bounds. Waiting for its
-	// success instead would idle a healthy upstream for a whole LLM call.
+	// A probe, the one call that tests an upstream after an outage, has twice as long to fail as
+	// the last failure took, within these bounds. Waiting for its success instead would idle a
+	// healthy upstream for a whole LLM call.
 	minProbeTime   = 250 * time.Millisecond
 	maxProbeTime   = time.Second
 	maxConnectTime = 10 * time.Second // replaces maxProbeTime if the upstream is certainly down
@@ -50,7 +51,8 @@ func (k pauseKey) change(kind ChangeKind, cause string, length time.Duration) Ch
 	return Change{Kind: kind, Name: k.name, Tenant: k.tenant, Model: k.model, Cause: cause, Duration: length}
 }
 
-// A pause lasts from a rejection until a later call succeeds. Turns are numbered in order.
+// A pause lasts from a rejection until a later call succeeds. Turns, the permissions for calls to
+// proceed, are numbered in order.
 type pause struct {
 	until   bucket.Instant // no calls before it
 	backoff time.Duration  // doubles while the upstream keeps rejecting; 0 if only witness is set

@@ -31,7 +31,7 @@ type Scheduler struct {
 	queue            fairQueue
 	arrivals         []*call                   // waiters that may still be rejected for the backlog ahead of them
 	offered, running heap[*call]               // by turn
-	parked           heap[*call]               // by parkedUntil
+	parked           heap[*call]               // waiters that no upstream can take yet, by parkedUntil
 	upstreams        map[string]*upstreamState // by name
 	silent           []*silentNode
 	limits           map[string]*limitState

@@ -8,8 +8,9 @@ import (
 	"github.com/noriahq/noria/bucket"
 )
 
-// Each cycle reads the bucket levels, and gives the waiters that fit a turn. A turn is offered
-// until the call's node acknowledges it with the check's result.
+// Each cycle reads the bucket levels (a peek), and gives the waiters that fit a turn: permission to
+// check their limits. A turn is offered until the call's node acknowledges it with the check's
+// result.
 
 const (
 	maxBlindTurns  = 64  // unacknowledged turns while a level is unknown
@@ -130,6 +131,7 @@ func (s *Scheduler) next(now bucket.Instant) *call {
 	return nil
 }
 
+// park takes c out of its tenant's queue until an upstream may take it.
 func (s *Scheduler) park(now bucket.Instant, c *call, until bucket.Instant) {
 	c.parkedUntil = until
 	s.move(now, c, parked)

@@ -12,9 +12,13 @@ import (
 )
 
 // A turn (permission to check a call's limits) also chooses the call's upstream: among those that
-// are not paused and whose limits have room, the least busy one of the best priority. Among provider
-// accounts, the call's affinity comes before load: they get no slower when busy, and a move forfeits
-// the prompt cache.
+// are not paused and whose limits have room, the least busy one of the best priority. Room is
+// judged from a peek, a numbered query of the bucket levels that charges nothing. Each bucket's
+// result is its reading.
+//
+// Upstreams are often accounts at LLM providers. Among those, the call's affinity (a hash that
+// keeps a conversation's calls together) comes before load. An account gets no slower when busy,
+// and switching forfeits the provider's prompt cache, which makes a repeated prompt prefix cheaper.
 
 // An upstreamState is what a Scheduler knows about one upstream, across all nodes.
 type upstreamState struct {
@@ -112,7 +116,8 @@ func (c *call) alwaysUses(demand int) bool {
 	return !slices.ContainsFunc(c.options, func(o option) bool { return !slices.Contains(o.Demands, demand) })
 }
 
-// isOversized reports whether c alone exceeds a limit of the named upstream o.
+// isOversized reports whether c alone exceeds a limit of the named upstream o: the configured one,
+// or a lower one that the learner has read from o's rate limit headers.
 func (c *call) isOversized(o *option) bool {
 	return o.Name != "" && slices.ContainsFunc(o.Demands, func(i int) bool {
 		d := &c.Demands[i]
