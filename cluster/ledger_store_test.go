@@ -136,7 +136,7 @@ func TestStateOfFormat1(t *testing.T) {
 	testtier.Slow(t)
 	inBubble(t, func(t *testing.T) {
 		dirs := t.TempDir()
-		must(t, os.CopyFS(dirs, os.DirFS(filepath.Join("snapshot", "testdata", "2ec3bfc9"))))
+		must(t, os.CopyFS(dirs, os.DirFS(filepath.Join("internal", "snapshot", "testdata", "2ec3bfc9"))))
 		time.Sleep(15 * time.Second)
 		setup := reopen(t, saving(t, dirs))
 		c := clustertest.StartWith(t, setup, "a", "b")

@@ -19,7 +19,7 @@ import (
 // cluster.
 
 // saving makes nodes persist in subdirectories of dirs.
-// snapshot/testdata/fleets/write_test.go calls it by this name in every release.
+// internal/snapshot/testdata/fleets/write_test.go calls it by this name in every release.
 func saving(t *testing.T, dirs string) clustertest.Setup {
 	t.Helper()
 	return clustertest.Setup{Config: func(c *cluster.Config) {

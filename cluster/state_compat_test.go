@@ -50,7 +50,7 @@ func testStateOfBuild(t *testing.T, commit string, partitions int, ledger string
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T) {
 				dirs := t.TempDir()
-				must(t, os.CopyFS(dirs, os.DirFS(filepath.Join("snapshot", "testdata", "fleets", name))))
+				must(t, os.CopyFS(dirs, os.DirFS(filepath.Join("internal", "snapshot", "testdata", "fleets", name))))
 				time.Sleep(30 * time.Second)
 				setup := clustertest.Setup{Config: func(c *cluster.Config) {
 					saving(t, dirs).Config(c)
@@ -87,7 +87,7 @@ func TestMemberFilesOfEarlierBuilds(t *testing.T) {
 		"39e4be8f-stopped", "39e4be8f-killed",
 	} {
 		for node, want := range map[string][]string{"a": {"b", "c"}, "b": {"a", "c"}, "c": {"a", "b"}} {
-			data, err := os.ReadFile(filepath.Join("snapshot", "testdata", "fleets", name, node, "members"))
+			data, err := os.ReadFile(filepath.Join("internal", "snapshot", "testdata", "fleets", name, node, "members"))
 			must(t, err)
 			path := filepath.Join(t.TempDir(), "members")
 			must(t, os.WriteFile(path, data, 0o600)) // Load checks the owner and mode, which Git does not preserve

@@ -24,7 +24,7 @@ func TestFormat1WithNodeMissing(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			inBubble(t, func(t *testing.T) {
 				dirs := t.TempDir()
-				must(t, os.CopyFS(dirs, os.DirFS(filepath.Join("snapshot", "testdata", "fleets", name))))
+				must(t, os.CopyFS(dirs, os.DirFS(filepath.Join("internal", "snapshot", "testdata", "fleets", name))))
 				time.Sleep(30 * time.Second)
 				c := clustertest.StartWith(t, reopen(t, clustertest.Setup{Config: func(c *cluster.Config) {
 					saving(t, dirs).Config(c)

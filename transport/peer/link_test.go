@@ -365,6 +365,6 @@ func cloneRequest(req *protocol.Request) protocol.Request {
 var (
 	ignoreDone      = cmpopts.IgnoreUnexported(protocol.Request{})
 	ignoreResponses = cmp.FilterPath(func(p cmp.Path) bool {
-		return p.Last().String() == ".Answer" || p.Last().String() == ".Decision"
+		return p.Last().String() == ".Response" || p.Last().String() == ".Decision"
 	}, cmp.Ignore())
 )
