@@ -52,6 +52,16 @@ func (s *smallStore) fill(r bucket.Request, n int) {
 	}
 }
 
+// fillAll takes all room for quotas, which only spend that has already happened may do.
+func (s *smallStore) fillAll(r bucket.Request) {
+	s.t.Helper()
+	for i := range smallQuotas {
+		if err := s.Charge(0, i%4, numbered(r, i)); err != nil {
+			s.t.Fatal(err)
+		}
+	}
+}
+
 // kept counts the first n keys that still have r's spend.
 func (s *smallStore) kept(r bucket.Request, n int) (kept int) {
 	for i := range n {
@@ -110,11 +120,7 @@ func TestFloodOfQuotasEvictsItself(t *testing.T) {
 func TestSyncQuotasAreKept(t *testing.T) {
 	s := newSmallStore(t)
 	money := bucket.Request{Key: "team", Limit: bucket.MustParseLimit("quota 1000 per day"), Cost: 1, Durability: bucket.Sync}
-	for i := range smallQuotas { // spend that has happened may take the last room
-		if err := s.Charge(0, i%4, numbered(money, i)); err != nil {
-			t.Fatal(err)
-		}
-	}
+	s.fillAll(money)
 	other := &bucket.Request{Key: "other", Limit: bucket.MustParseLimit("quota 5"), Cost: 1}
 	_, take := s.Take(0, 0, numbered(money, -1))
 	_, takeAll := s.TakeAll(0, []Item{{Request: numbered(money, 0)}, {Request: other}}, true)
@@ -215,7 +221,7 @@ func TestFloodKeepsUnknownPartitions(t *testing.T) {
 	testtier.Slow(t)
 	s, budget := newSmallStore(t), bucket.Request{Key: "team", Limit: bucket.MustParseLimit("quota 1000"), Cost: 7, Durability: bucket.Sync}
 	flood, loss := bucket.Request{Key: "ip", Limit: bucket.MustParseLimit("1/h"), Cost: 1}, Loss{Term: 3, Round: 5}
-	s.fill(budget, smallQuotas)
+	s.fillAll(budget)
 	s.fill(flood, smallKeys)
 	budget.Cost = 10
 	for part := range 4 {

@@ -13,10 +13,10 @@ import (
 	"net/http/httptest"
 	"os"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 
-	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/internal/admit"
 	"github.com/noriahq/noria/internal/admit/identity"
@@ -71,17 +71,13 @@ func openAuth(t *testing.T, text string, n *cluster.Node) (http.Handler, error) 
 }
 
 func openMiddleware(t *testing.T, text string, n *cluster.Node) (http.Handler, error) {
-	r, err := rules.OpenBytes(t.Context(), n, "noria.yaml", withKeys(t, text))
+	ended, end := context.WithCancel(t.Context())
+	end() // the other adapters fetch no keys in the background either
+	r, err := rules.OpenBytes(ended, n, "noria.yaml", withKeys(t, text))
 	if err != nil {
 		return nil, err
 	}
-	limit, err := middleware.HTTP(middleware.Config{Checker: n}, func(in *http.Request) ([]middleware.Met, error) {
-		met, err := r.StrictLimits(in)
-		for i := range met {
-			met[i].Request.Durability = bucket.Async // as in parse
-		}
-		return met, err
-	})
+	limit, err := middleware.HTTP(middleware.Config{Checker: n}, r.StrictLimits)
 	if err != nil {
 		return nil, err
 	}
@@ -98,6 +94,9 @@ func withKeys(t *testing.T, text string) []byte {
 	if err := os.WriteFile(file, keys, 0o600); err != nil {
 		t.Fatal(err)
 	}
+	// A sync denial takes a moment, so simultaneous requests would have no order.
+	at := max(strings.Index(text, "\nlimits:"), 0)
+	text = text[:at] + regexp.MustCompile(`([{,] ?)(limit|tiers): `).ReplaceAllString(text[at:], "${1}durability: async, $2: ")
 	return []byte(strings.ReplaceAll(text, "KEYS", fmt.Sprintf("{file: %q}", file)))
 }
 
@@ -107,9 +106,6 @@ func parse(t *testing.T, text string) *policy.Policy {
 	p, err := policy.Parse("noria.yaml", withKeys(t, text), nil)
 	if err != nil {
 		t.Fatal(err)
-	}
-	for _, l := range p.Limits {
-		l.Durability = bucket.Async // a sync denial takes a moment, so simultaneous requests would have no order
 	}
 	return p
 }
