@@ -24,7 +24,8 @@ REAL_CLOCK = $(GOTEST) -count=1 -timeout 60m -p 1 -parallel 3
 
 # The packages whose quick tests the gate repeats under the race detector. It covers the bucket store through ./cluster, and the
 # gateway through the realtime tier. Their own tests are in `make race-all`.
-RACE_PACKAGES := ./cluster ./cluster/lease ./cluster/gossip ./cluster/internal/... ./cluster/limiter ./cluster/schedule \
+RACE_PACKAGES = ./cluster ./cluster/lease ./cluster/gossip ./cluster/limiter ./cluster/schedule \
+	$$($(GO) list ./cluster/internal/... | grep -vE '/internal/(core|known|share|snapshot)') \
 	./internal/admit ./transport/client ./internal/gateway/resolver ./transport/noria ./transport/peer/... ./internal/port/shed
 
 # Matches the packages that never need the race detector: they have no concurrency, or only run other programs.
