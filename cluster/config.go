@@ -78,8 +78,8 @@ type Config struct {
 	// bootstraps a new cluster.
 	Seeds []string
 
-	// FindSeeds optionally discovers more gossip addresses (IP:port); internal/discover implements it
-	// for DNS and files. It is called on each join attempt, then every 10 s. Each result replaces the
+	// FindSeeds optionally discovers more gossip addresses (IP:port), such as those of a DNS
+	// name. It is called on each join attempt, then every 10 s. Each result replaces the
 	// last, unless it is an error without addresses. A node that finds only itself for 3 s bootstraps
 	// a new cluster.
 	//

@@ -13,7 +13,7 @@ func TestMatrixFindsPlantedBugs(t *testing.T) {
 	testtier.Long(t)
 	const (
 		dir                   = "internal/gateway/"
-		resolver, roundTrip   = dir + "internal/resolver/resolver.go", dir + "roundtrip.go"
+		resolver, roundTrip   = dir + "resolver/resolver.go", dir + "roundtrip.go"
 		twice, unserved, hang = "ran 2 times", "was not served", "hangs"
 	)
 	var bugs []planted.Bug
@@ -24,12 +24,12 @@ func TestMatrixFindsPlantedBugs(t *testing.T) {
 		{"bad-trailer-pauses", "malformed,scheduled", dir + "proxy.go", "!httpguts.ValidHeaderFieldName(name)", "!BUG && OLD", "gave up waiting"},
 		{"bad-trailer-pauses", "malformed,scheduled", roundTrip, "t.isDialing.Load():", "BUG && t.timer == nil || OLD", hang},
 		{"goaway-fails", "goaway", dir + "upload.go", "x.backend.route.Retries > 0", "!BUG && OLD", unserved},
-		{"tool-runs-twice", "503,mcp", dir + "internal/upstream/retry.go", "|| o.IsUpkeep", `|| BUG && r.URL.Path == "/mcp" OLD`, twice},
+		{"tool-runs-twice", "503,mcp", dir + "upstream/retry.go", "|| o.IsUpkeep", `|| BUG && r.URL.Path == "/mcp" OLD`, twice},
 		{"429-runs-twice", "429,http", "internal/admit/feedback/outcome.go", "|| r.AfterThrottle", "|| BUG OLD", twice},
 		{"upload-never-times-out", "hang-before-reading,upload", roundTrip, "|| t.awaitsClient", "OLD || BUG && t.sent > largeBody", hang},
 		{"reset-runs-twice", "protocol-error", roundTrip, "!t.hasWrittenHeaders.Load(),", `OLD BUG && strings.Contains(text, "PROTOCOL_ERROR"),`, twice},
 		{"empty-key-runs-twice", "reset", roundTrip, `values[0] == ""`, "!BUG && OLD", twice},
-		{"quiet-stream-misses-reset", "grpc", dir + "internal/body/replay.go", "if b.length < 0 {", "if !BUG && b.length < 0 {", hang},
+		{"quiet-stream-misses-reset", "grpc", dir + "body/replay.go", "if b.length < 0 {", "if !BUG && b.length < 0 {", hang},
 		{"upload-blocks-client", "hang-before-reading", dir + "server.go", "1 << 30}", "map[bool]int{false: 1 << 30}[BUG]}", "beside0 hangs"},
 		{
 			"upload-blocks-upstream", "hang-before-reading", dir + "hostconnections.go", "func (g *generation) reserve(l *lane) *lane {",
@@ -37,7 +37,7 @@ func TestMatrixFindsPlantedBugs(t *testing.T) {
 		},
 		{"upgrade-uses-http2", "upgrade", roundTrip, "t.lane = g.upgradeLane()", "if !BUG { OLD }", unserved},
 		{
-			"rejection-resets-upload", "limit-exceeded,upload", dir + "internal/body/upload.go", "if !u.stream && !awaitsContinue",
+			"rejection-resets-upload", "limit-exceeded,upload", dir + "body/upload.go", "if !u.stream && !awaitsContinue",
 			"if !BUG && !u.stream && !awaitsContinue", "got no response",
 		},
 	} {
