@@ -268,3 +268,41 @@ func TestStateDirIsReleasedByClose(t *testing.T) {
 		t.Fatal(err)
 	}
 }
+
+// A slowClosingTransport keeps Run from returning until closed is closed.
+type slowClosingTransport struct {
+	nullTransport
+	closed chan struct{}
+}
+
+func (t slowClosingTransport) Close() error {
+	<-t.closed
+	return nil
+}
+
+// A node that is still stopping may write, so the next one must not get its directory yet.
+func TestStateDirStaysLockedUntilRunReturns(t *testing.T) {
+	transport := slowClosingTransport{closed: make(chan struct{})}
+	c := Config{Name: "a", Transport: transport, Gossip: "127.0.0.1:0", StateDir: t.TempDir()}
+	n, err := New(c)
+	if err != nil {
+		t.Fatal(err)
+	}
+	ended := make(chan error)
+	go func() { ended <- n.Run(t.Context()) }()
+	<-n.Opened()
+	closeErr := n.Close()
+	if _, err := New(c); !errors.Is(err, snapshot.ErrInUse) {
+		t.Errorf("New while Run is returning = %v, want ErrInUse", err)
+	}
+	close(transport.closed)
+	if err := errors.Join(closeErr, <-ended); err != nil {
+		t.Fatal(err)
+	}
+	if n, err = New(c); err != nil {
+		t.Fatalf("after Run: %v", err)
+	}
+	if err := n.Close(); err != nil {
+		t.Fatal(err)
+	}
+}

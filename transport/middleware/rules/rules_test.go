@@ -251,3 +251,18 @@ routes: {orders: {path: /orders, methods: [DELETE], loose: true, limits: [l]}, s
 		}
 	})
 }
+
+// A service has no "noria config check", so each policy that it loads logs its warnings.
+func TestWarningsAreLogged(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const risky = "limits: {ip: {key: client.ip, limit: sliding 5 per 1h ban 1m}}\nroutes: {all: {limits: [ip]}}"
+		fleet, file := &loggingFleet{Fleet: noriatest.Start(t)}, writePolicy(t, risky)
+		open(t.Context(), t, fleet, file)
+		opened := fleet.takeLog()
+		write(t, file, strings.Replace(risky, "5 per", "6 per", 1))
+		time.Sleep(reloadTime)
+		if reloaded := fleet.takeLog(); !strings.Contains(opened, "risky setting") || !strings.Contains(reloaded, "risky setting") {
+			t.Errorf("a log lacks the warning:\n%s\n%s", opened, reloaded)
+		}
+	})
+}
