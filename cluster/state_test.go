@@ -306,3 +306,21 @@ func TestStateDirStaysLockedUntilRunReturns(t *testing.T) {
 		t.Fatal(err)
 	}
 }
+
+// Leave can still save after Run has ended, so only Close releases the directory.
+func TestStateDirOutlastsRun(t *testing.T) {
+	c := Config{Name: "a", Transport: nullTransport{}, Gossip: "127.0.0.1:0", StateDir: t.TempDir()}
+	n, err := New(c)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer n.Close()
+	ctx, cancel := context.WithCancel(t.Context())
+	go func() { <-n.Opened(); cancel() }()
+	if err := n.Run(ctx); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := New(c); !errors.Is(err, snapshot.ErrInUse) {
+		t.Errorf("New after Run = %v, want ErrInUse", err)
+	}
+}
