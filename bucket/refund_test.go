@@ -74,7 +74,7 @@ func verifyRefunds(s refundScenario, refund refunder, loose bool) error {
 	}
 	d := refundChecker{
 		refund: refund, undone: make(map[int]bool), extra: make(map[int]bool),
-		checker: checker{p: p, ideal: newIdeal(s.Limit), now: s.Start},
+		p: p, ideal: newIdeal(s.Limit), now: s.Start,
 	}
 	for i, st := range s.Steps {
 		d.advance(st.Step)

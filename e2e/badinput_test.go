@@ -275,7 +275,7 @@ func TestBadRequests(t *testing.T) {
 		{harness.Check{Key: "k"}, "limit"},
 		{harness.Check{Key: "k", Limit: "fast"}, "fast"},
 		{harness.Check{Key: "k", Limit: "0/s"}, "0/s"},
-		{harness.Check{Key: "k", Limit: "1/s", Cost: cost(-1)}, "cost"},
+		{harness.Check{Key: "k", Limit: "1/s", Cost: new(int64(-1))}, "cost"},
 		{harness.Check{Key: strings.Repeat("k", 513), Limit: "1/s"}, "512"},
 		{harness.Check{Key: "k", Limit: "1/s", OnLost: "hope"}, "hope"},
 		{harness.Check{Key: "k", Limit: "1/s", ID: strings.Repeat("i", 65)}, "64"},

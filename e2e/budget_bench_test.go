@@ -17,7 +17,7 @@ var startBudgets = flag.Int("budgets", 1_000_000, "number of budgets in Benchmar
 // wholeBudget returns a check that spends all of the i-th budget.
 func wholeBudget(i int) harness.Check {
 	return harness.Check{
-		Key: fmt.Sprintf("team-%04d/user-%07d", i%1000, i), Limit: "quota 5000 per month", Cost: cost(5000), Durability: "sync",
+		Key: fmt.Sprintf("team-%04d/user-%07d", i%1000, i), Limit: "quota 5000 per month", Cost: new(int64(5000)), Durability: "sync",
 	}
 }
 

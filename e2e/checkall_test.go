@@ -30,7 +30,7 @@ func TestCheckAllDeniedChargesNothing(t *testing.T) {
 	for spent := range 3 {
 		collectErrors(t, fleet, func(errs *errorList) {
 			keys := keysOn(fleet, fmt.Sprintf("denied/%d", spent), "quota 5")
-			if a := mustCheck(t, clients[0], harness.Check{Key: keys[spent], Limit: "quota 5", Cost: cost(5)}); !a.Allowed {
+			if a := mustCheck(t, clients[0], harness.Check{Key: keys[spent], Limit: "quota 5", Cost: new(int64(5))}); !a.Allowed {
 				errs.Errorf("spend %q: %+v", keys[spent], a)
 			}
 			for _, c := range clients {
@@ -47,7 +47,7 @@ func denyAll(t *testing.T, errs *errorList, c harness.Client, keys []string, spe
 	const limit = "quota 5"
 	var all []harness.Check
 	for _, k := range keys {
-		all = append(all, harness.Check{Key: k, Limit: limit, Cost: cost(2), Name: "limit of " + k})
+		all = append(all, harness.Check{Key: k, Limit: limit, Cost: new(int64(2)), Name: "limit of " + k})
 	}
 	a, err := c.CheckAll(testContext(t), all...)
 	if err != nil {
@@ -214,7 +214,7 @@ func TestCheckAllDeniedWhileANodeMoves(t *testing.T) {
 	for i := range 30 {
 		keys = append(keys, fmt.Sprint("moving/", i))
 	}
-	if a := mustCheck(t, clients[0], harness.Check{Key: "spent", Limit: "quota 3", Cost: cost(3)}); !a.Allowed {
+	if a := mustCheck(t, clients[0], harness.Check{Key: "spent", Limit: "quota 3", Cost: new(int64(3))}); !a.Allowed {
 		t.Fatalf("spend: %+v", a)
 	}
 	var done atomic.Bool

@@ -26,7 +26,7 @@ func TestFrozenNode(t *testing.T) {
 	lost, kept := fleet.KeyOf(frozen, "frozen", limit), fleet.KeyOf(fleet.Node("a"), "frozen", limit)
 	clients := []harness.Client{fleet.Node("a").HTTP(), fleet.Node("b").GRPC()}
 	for _, c := range clients { // opens the connections
-		mustCheck(t, c, harness.Check{Key: lost, Limit: limit, Cost: cost(0)})
+		mustCheck(t, c, harness.Check{Key: lost, Limit: limit, Cost: new(int64(0))})
 	}
 
 	frozen.Pause()

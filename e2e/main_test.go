@@ -34,9 +34,6 @@ func testContext(t testing.TB) context.Context {
 	return ctx
 }
 
-//go:fix inline
-func cost(n int64) *int64 { return new(n) }
-
 func concurrently(n int, f func(i int)) {
 	var calls sync.WaitGroup
 	start := make(chan struct{})
@@ -76,7 +73,7 @@ func collectErrors(t *testing.T, fleet *harness.Fleet, run func(errs *errorList)
 // remainingTokens returns the holder's count for key, or records an error and returns -1.
 func remainingTokens(t testing.TB, errs *errorList, c harness.Client, key, limit string) int64 {
 	t.Helper()
-	a := mustCheck(t, c, harness.Check{Key: key, Limit: limit, Cost: cost(0)})
+	a := mustCheck(t, c, harness.Check{Key: key, Limit: limit, Cost: new(int64(0))})
 	if a.Source != "holder" {
 		errs.Errorf("%v: level of %q comes from %s: %+v", c, key, a.Source, a)
 		return -1

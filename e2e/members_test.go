@@ -78,7 +78,7 @@ func TestFirstNodeRestarted(t *testing.T) {
 			b := f.start("b")
 			f.waitConverged(a, 2)
 			f.waitConverged(b, 2)
-			spend := harness.Check{Key: "tenant", Limit: "quota 100", Cost: cost(100)}
+			spend := harness.Check{Key: "tenant", Limit: "quota 100", Cost: new(int64(100))}
 			if got := mustCheck(t, b.HTTP(), spend); !got.Allowed {
 				t.Fatalf("a fresh quota: %+v, want allowed", got)
 			}

@@ -60,7 +60,7 @@ func retryChecks(t *testing.T, errs *errorList, clients []harness.Client, key st
 	t.Helper()
 	const limit = "quota 10"
 	ctx := testContext(t)
-	check := harness.Check{Key: key, Limit: limit, ID: "payment-1", Cost: cost(3)}
+	check := harness.Check{Key: key, Limit: limit, ID: "payment-1", Cost: new(int64(3))}
 	for _, c := range clients {
 		if a := mustCheck(t, c, check); !a.Allowed || a.Remaining != 7 {
 			errs.Errorf("%v: check of %q with an id = %+v, want allowed with 7 remaining", c, key, a)

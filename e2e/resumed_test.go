@@ -27,7 +27,7 @@ func TestResumedNode(t *testing.T) {
 	for i := range lost {
 		lost[i] = fleet.KeyOf(frozen, fmt.Sprint("lost", i), limit)
 		emptied[i] = time.Now()
-		mustCheck(t, frozen.HTTP(), harness.Check{Key: lost[i], Limit: limit, Cost: cost(30)})
+		mustCheck(t, frozen.HTTP(), harness.Check{Key: lost[i], Limit: limit, Cost: new(int64(30))})
 	}
 	denied := fleet.KeyOf(others[0], "denied", "quota 1")
 	for range 2 {

@@ -105,7 +105,7 @@ func writeSavedState(t *testing.T, f *persistentCluster, name string) savedState
 func (s savedState) verify(t *testing.T, n *harness.Node) {
 	t.Helper()
 	for _, check := range s.spending() {
-		check.Cost = cost(1)
+		check.Cost = new(int64(1))
 		if a := checkAtHolder(t, n.HTTP(), check); !a.Allowed || a.Remaining != 59 {
 			t.Errorf("check of %s leaves %d tokens (allowed: %t), want 59", check.Key, a.Remaining, a.Allowed)
 		}

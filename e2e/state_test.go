@@ -60,7 +60,7 @@ func (f *persistentCluster) remainingRange(keys []string, limit string) (least, 
 	least = 1 << 40
 	for _, key := range keys {
 		for _, n := range f.nodes() {
-			a := mustCheck(f.t, n.HTTP(), harness.Check{Key: key, Limit: limit, Cost: cost(0)})
+			a := mustCheck(f.t, n.HTTP(), harness.Check{Key: key, Limit: limit, Cost: new(int64(0))})
 			if a.Source == "degraded" {
 				f.t.Errorf("%s serves %s without its holder: %+v", n.Name, key, a)
 			}

@@ -218,7 +218,7 @@ func (l *rollingLoad) checkSpending(t *testing.T, fleet *harness.Fleet) {
 	for i := range l.sent {
 		for k, sent := range l.sent[i] {
 			check := rollingCheck(i, k)
-			check.Cost = cost(0)
+			check.Cost = new(int64(0))
 			if spent := rollingQuota - checkAtHolder(t, c, check).Remaining; spent < sent.charged || spent > sent.charged+sent.unsure {
 				t.Fatalf("%s has spent %d, want %d and at most %d more", check.Key, spent, sent.charged, sent.unsure)
 			}
