@@ -24,6 +24,7 @@ type capacity struct {
 	keys       atomic.Int64
 	quotas     atomic.Int64 // buckets whose spend an eviction would lose for long: see isQuota
 	internal   atomic.Int64 // metadata and last-period records, which have countNever
+	shares     atomic.Int64 // the internal records of kindShare
 	perLimit   limitSketch  // last, because it is large
 }
 
@@ -58,8 +59,11 @@ func (cp *capacity) errNoRoom() error {
 }
 
 func (cp *capacity) countQuota(number planNumber, key string, n int64) {
-	switch {
-	case kindOf(key).rules().count == countNever:
+	switch kind := kindOf(key); {
+	case kind == kindShare:
+		cp.shares.Add(n)
+		cp.internal.Add(n)
+	case kind.rules().count == countNever:
 		cp.internal.Add(n)
 	case isQuota(cp.plans.at(number).Limit(), key):
 		cp.quotas.Add(n)

@@ -267,6 +267,8 @@ type Stats struct {
 	Shared    uint64 // decisions by buckets that keys share because of LimitKeys
 	Forgotten uint64 // consumed tokens of evicted buckets, rounded up
 
+	MergeRecords int // records of a key's spend on an earlier branch, which Keys omits: see Branch
+
 	Banned int    // banned or blocked keys; a ban counts until its key is next used or swept
 	Bans   uint64 // bans that limits began here
 }
@@ -279,6 +281,8 @@ func (s *Store) Stats() Stats {
 
 		Keys: int(max(s.capacity.keys.Load()-s.capacity.internal.Load(), 0)), Swept: s.swept.Load(),
 		Evicted: s.evicted.Load(), Shared: s.overflow.shared.Load(), Forgotten: s.forgotten.Load(),
+
+		MergeRecords: int(s.capacity.shares.Load()),
 	}
 }
 
