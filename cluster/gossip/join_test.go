@@ -339,3 +339,35 @@ func TestShutdownDrainsIncomingStream(t *testing.T) {
 		f.awaitMembers([]*node{a}, a)
 	})
 }
+
+// A slowStart is a transport whose node takes a second to list itself.
+type slowStart struct{ memberlist.NodeAwareTransport }
+
+type slowMeta struct {
+	memberlist.Delegate
+	once sync.Once
+}
+
+func (d *slowMeta) NodeMeta(limit int) []byte {
+	d.once.Do(func() { time.Sleep(time.Second) })
+	return d.Delegate.NodeMeta(limit)
+}
+
+func (slowStart) ModelList(c *memberlist.Config) gossip.MemberList {
+	c.Delegate = &slowMeta{Delegate: c.Delegate}
+	list, err := memberlist.Create(c)
+	if err != nil {
+		panic(err)
+	}
+	return list
+}
+
+func TestJoinFindsSeedThatIsStillStarting(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newTestCluster(t)
+		seed := f.start("seed", "", func(c *gossip.Config) { c.Transport = slowStart{c.Transport.(memberlist.NodeAwareTransport)} })
+		joiner := f.start("joiner", "")
+		f.join(joiner, seed)
+		f.awaitMembers([]*node{seed, joiner}, joiner, seed)
+	})
+}
