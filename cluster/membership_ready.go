@@ -32,6 +32,9 @@ type readiness struct {
 
 	election *election.Election
 	ledger   *ledgersync.Syncer
+
+	heirView *peers.View      // the view of heirTo; only run uses both
+	heirTo   []ring.Partition // whose replicas this node keeps
 }
 
 const (
@@ -48,8 +51,8 @@ const (
 	maxProblems = 8
 )
 
-// run marks the node ready once it has its partitions and the ledger (overrides and API keys), and
-// the ring has converged. Then it logs problems.
+// run marks the node ready once it has its partitions, its replicas and the ledger (overrides and
+// API keys), and the ring has converged. Then it logs problems.
 func (r *readiness) run(ctx context.Context) error {
 	if err := r.awaitMembers(ctx); err != nil {
 		return err
@@ -196,13 +199,13 @@ func (r *readiness) haveSameRing(ctx context.Context) bool {
 	return isSame
 }
 
-// awaitPartitions waits until this node is admitted, holds its partitions, and has merged its saved
-// buckets. It gives up when progress stops, and returns false on any problem.
+// awaitPartitions waits until this node is admitted, holds its partitions, has merged its saved
+// buckets, and has its replicas. It gives up when progress stops, and returns false on any problem.
 func (r *readiness) awaitPartitions(ctx context.Context) (isHealthy bool, err error) {
 	const timeout = 2 * convergeWait
 	began := time.Now()
 	for fewest := math.MaxInt; ; {
-		missing := driver.Read(r.driver, (*core.Core).Wants)
+		missing := driver.Read(r.driver, (*core.Core).Wants) + r.missingReplicas()
 		if missing >= fewest {
 			took := time.Since(began)
 			r.self.log.Warn("partition transfer timed out; serving", "waited", took)
@@ -212,15 +215,32 @@ func (r *readiness) awaitPartitions(ctx context.Context) (isHealthy bool, err er
 		soon, cancel := context.WithTimeout(ctx, timeout)
 		err = wait.Poll(soon, func() bool {
 			isHealthy = len(r.problems()) == 0
-			return !isHealthy || driver.Read(r.driver, func(c *core.Core) bool {
-				return c.IsAdmitted() && !c.LacksPartitions() && c.Unmerged() == 0 || time.Since(began) >= restartQuorumWait && len(c.Awaited()) > 0
-			})
+			return !isHealthy || driver.Read(r.driver, hasPartitions) && r.missingReplicas() == 0 ||
+				time.Since(began) >= restartQuorumWait && len(driver.Read(r.driver, (*core.Core).Awaited)) > 0
 		})
 		cancel()
 		if !errors.Is(err, context.DeadlineExceeded) || ctx.Err() != nil {
 			return isHealthy, err
 		}
 	}
+}
+
+func hasPartitions(c *core.Core) bool {
+	return c.IsAdmitted() && !c.LacksPartitions() && c.Unmerged() == 0
+}
+
+// missingReplicas counts the partitions that this node is heir to, but has no replica of yet. In a
+// new cluster, the founder has their only copy.
+func (r *readiness) missingReplicas() int {
+	v := r.peers.Followed()
+	if v == nil || r.self.isGateway() {
+		return 0
+	}
+	if v != r.heirView {
+		r.heirView = v
+		r.heirTo, _ = v.HeirTo() // a holder that cannot build this ring sends no replicas either
+	}
+	return driver.Read(r.driver, func(c *core.Core) int { return c.MissingReplicas(r.heirTo) })
 }
 
 func (r *readiness) awaitNoProblems(ctx context.Context, logged *time.Time) error {

@@ -313,9 +313,9 @@ func (n *Node) SetClientAddr(addr string) {
 // Opened returns a channel that is closed when the node's ports are open.
 func (n *Node) Opened() <-chan struct{} { return n.opened }
 
-// Ready returns a channel that is closed once the node has joined and all responsive members use
-// the same ring. A gateway also waits for a holder. Status.Problems explains a delay. Checks are
-// served slightly earlier.
+// Ready returns a channel that is closed once the node has joined, has its partitions and replicas,
+// and all responsive members use the same ring. A gateway also waits for a holder. Status.Problems
+// explains a delay. Checks are served slightly earlier.
 func (n *Node) Ready() <-chan struct{} { return n.self.ready }
 
 // Close stops Run like a crash, without notifying peers or waiting. To hand off the buckets, call

@@ -3,6 +3,7 @@ package core
 import (
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/store"
+	"github.com/noriahq/noria/ring"
 )
 
 // This file is the receiving side of replication. Each Parcel has either a chunk of a full replica
@@ -116,4 +117,15 @@ func (n *Core) onOtherHolder(now bucket.Instant, m *member, pl *Parcel) {
 		n.routes.publish(p)
 	}
 	n.stashOlderEra(now, p, pl.Term) // sets aside local spend that m may lack
+}
+
+// MissingReplicas returns for how many of parts this node lacks a full replica from the target.
+func (n *Core) MissingReplicas(parts []ring.Partition) (count int) {
+	for _, p := range parts {
+		r, target := n.parts[p].replica.get(), n.rings.targetOf(int(p))
+		if target != nil && target != n.me && (r.FullSeq() == 0 || !r.isFrom(target)) {
+			count++
+		}
+	}
+	return count
 }

@@ -12,8 +12,34 @@ import (
 // HeirOf returns the member that keeps the replica of p for its target, or "" if there is none. In
 // a cluster of three holders, the first call for each target builds a ring.
 func (v *View) HeirOf(p ring.Partition) (ring.Member, error) {
+	return v.heirAmong(v.heirSeats(v.Member(v.Table.Target(p))), p)
+}
+
+// HeirTo returns the partitions whose replica this node keeps.
+func (v *View) HeirTo() ([]ring.Partition, error) {
+	self, seatsOf := v.Members[v.Self].ID, map[ring.Member]map[ring.Member]ring.Member{}
+	for _, m := range v.Holding {
+		if seats := v.heirSeats(m); seats[self] != "" {
+			seatsOf[m.ID] = seats
+		}
+	}
+	var parts []ring.Partition
+	for i := range v.Table.Params().Partitions {
+		p := ring.Partition(i)
+		heir, err := v.heirAmong(seatsOf[v.Table.Target(p)], p)
+		if err != nil {
+			return nil, err
+		}
+		if heir == self {
+			parts = append(parts, p)
+		}
+	}
+	return parts, nil
+}
+
+// heirAmong picks p's heir from the heirSeats of its target.
+func (v *View) heirAmong(seats map[ring.Member]ring.Member, p ring.Partition) (ring.Member, error) {
 	target := v.Table.Target(p)
-	seats := v.heirSeats(v.Member(target))
 	if len(seats) < 2 {
 		for id := range seats {
 			return id, nil
