@@ -51,11 +51,22 @@ func (rf *refunds) confirmCharge(part int, r *bucket.Request) {
 }
 
 // forgetName removes r's ID from the index of charges, after r was charged outside any attempt.
-// Otherwise a duplicate of r could add a hold to an older charge.
+// Otherwise a duplicate of r could add a hold to an older charge. That of a reservation stays for
+// lastRound: its round is over, so a hold on it refunds nothing.
 func (rf *refunds) forgetName(part int, r *bucket.Request) {
-	if k := rf.findCharges(part, r.Key); k != nil && r.ID != "" {
+	if k := rf.findCharges(part, r.Key); k != nil && r.ID != "" && rf.lastRound(part, r) == 0 {
 		delete(k.named, chargeName(r.ID)) // an older charge, whose ID left the cache
 	}
+}
+
+// lastRound returns the round of the last charge with r's ID, or 0. A new reservation needs a higher
+// one, or that charge's refund would cancel it. The charge can outlast its reservation, which may be
+// evicted, and whose retention does not pause without a quorum.
+func (rf *refunds) lastRound(part int, r *bucket.Request) uint64 {
+	if c := rf.findNamed(part, r.Key, chargeName(r.ID)); c != nil {
+		return c.round
+	}
+	return 0
 }
 
 // eachChargeOf visits the charges for r that the attempt may hold, and fills in an imported charge's ID.

@@ -12,6 +12,9 @@ import (
 // stays in its key's list of refundable reservations (returnable), so a late settlement follows the
 // usual rule: no refund of tokens that refill, a reset or a new period has replaced. Each store
 // expires its own copy, without a message.
+//
+// An expired slot lapses: it is freed, and retained like a canceled one so that the next use of its
+// ID gets a higher round. No other copy has to agree, so an active copy always replaces it.
 
 // SettleGrace is how long an expired reservation, other than a concurrency slot, can still be
 // settled. A Store keeps about MaxReservations of them, 8,192 per key, and drops the oldest beyond
@@ -24,10 +27,14 @@ const maxExpiredPerKey = 1 << 13
 // hasEnded reports whether res is settled or canceled.
 func (res *reservation) hasEnded() bool { return res.state == settled || res.state == undone }
 
-// expiry returns when res expires or has expired. If res has ended, it returns when res is forgotten.
+// expiry returns when res expires or has expired. If res was settled or canceled, it returns when res
+// is forgotten.
 func (res *reservation) expiry() bucket.Instant {
-	if res.state == expired {
+	switch {
+	case res.state == expired:
 		return res.until - bucket.Instant(SettleGrace)
+	case res.hasLapsed:
+		return res.until - bucket.Instant(endedRetention)
 	}
 	return res.until
 }
@@ -62,6 +69,15 @@ func (rs *reservations) expire(i int, res *reservation) {
 	}
 }
 
+// lapse frees an active slot that has expired.
+func (rs *reservations) lapse(i int, res *reservation) {
+	rs.release(i, res)
+	res.state, res.hasLapsed, res.until = undone, true, res.until+bucket.Instant(endedRetention)
+	res.unconfirmed.unlink()
+	heap.Fix(&rs.byShard[i].due, res.at)
+	rs.countEnded(i, res)
+}
+
 func (all *shardReservations) listExpired(res *reservation) {
 	res.listed = all.expired.PushBack(res)
 	res.perKey.expired++
@@ -88,13 +104,16 @@ func (rs *reservations) endOverdue(now bucket.Instant, i int) (over int) {
 	all := rs.byShard[i]
 	for len(all.due) > 0 && all.due[0].until <= now {
 		res := all.due[0]
-		if res.state != expired {
+		if res.state != expired && !res.hasLapsed {
 			over++
 		}
-		if res.state == active && !rs.plans.at(res.plan).HasSlots() {
-			rs.expire(i, res)
-		} else {
+		switch {
+		case res.state != active:
 			rs.remove(i, res)
+		case rs.plans.at(res.plan).HasSlots():
+			rs.lapse(i, res)
+		default:
+			rs.expire(i, res)
 		}
 	}
 	return over

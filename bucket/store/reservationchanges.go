@@ -125,7 +125,7 @@ func (rs *reservations) copyInto(now bucket.Instant, key string, ids []string, m
 	var some []*reservation
 	isNamed := make(map[string]bool, len(ids))
 	for _, id := range ids {
-		if res := all.byID[reservationKey{at, id}]; res != nil && !isNamed[id] {
+		if res := all.byID[reservationKey{at, id}]; res != nil && !res.hasLapsed && !isNamed[id] {
 			some, isNamed[id] = append(some, res), true
 		}
 	}

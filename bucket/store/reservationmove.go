@@ -17,7 +17,7 @@ import (
 func (res *reservation) export(now bucket.Instant, p *bucket.Plan) Reserved {
 	return Reserved{
 		Key: res.perKey.key.key, ID: res.id, Limit: p.Limit(), Cost: res.cost, Round: res.round, Left: res.expiry().Sub(now),
-		Charged: res.charged, Settled: res.state == settled, Canceled: res.state == undone,
+		Charged: res.charged, Settled: res.state == settled, Canceled: res.state == undone && !res.hasLapsed,
 	}
 }
 
@@ -58,12 +58,18 @@ func (rs *reservations) importOne(now bucket.Instant, part int, plan planNumber,
 		res.state, res.charged = settled, r.Charged
 	case r.Canceled:
 		res.state = undone
+	case r.Left <= 0 && rs.plans.at(plan).HasSlots():
+		res.state, res.hasLapsed, res.until = undone, true, res.until+bucket.Instant(endedRetention)
 	case r.Left <= 0:
 		res.state, res.until = expired, res.until+bucket.Instant(SettleGrace)
 	}
 	incoming := incomingReservation{r, isReplica && hasPeriod(rs.plans.at(plan))}
 	switch old := rs.find(now, part, r.Key, r.ID); {
 	case old == nil || old.round < res.round:
+	case res.hasLapsed: // old may have been renewed
+		return nil
+	case old.hasLapsed && (old.round == res.round || res.state == active): // the other store's copy lasted longer
+		rs.remove(i, old)
 	case old.round == res.round && old.state == expired && res.state == active: // the other store got a renewal in time
 		rs.remove(i, old)
 	default:

@@ -40,6 +40,7 @@ type reservation struct {
 	notSync   bool           // created locally without Sync
 	changed   bool           // in shardReservations.changed
 	removed   bool           // from shardReservations
+	hasLapsed bool           // a slot that is undone because it expired: see expired.go
 
 	followsSettled bool // it replaced a settled reservation with its ID, or may have on another node
 
@@ -239,7 +240,7 @@ func (rs *reservations) add(now bucket.Instant, part int, number planNumber, r *
 		}
 	}
 	res := &reservation{
-		plan: number, round: 1, cost: r.Cost, until: now + bucket.Instant(r.Reserve),
+		plan: number, round: rs.extras.refunds.lastRound(part, r) + 1, cost: r.Cost, until: now + bucket.Instant(r.Reserve),
 		ephemeral: r.Durability == bucket.Ephemeral, notSync: r.Durability != bucket.Sync,
 	}
 	rs.put(i, reservationKey{shardKey{rs.table.numberOf(part), r.Key}, r.ID}, res)

@@ -20,7 +20,7 @@ type Reserved struct {
 	Round uint64
 
 	// Left is the time until expiry or, once ended, until it is forgotten. It is 0 or negative
-	// during SettleGrace.
+	// during SettleGrace, and for a slot that has expired.
 	Left time.Duration
 
 	// MaxRefund is the maximum refund, in the units of Limit. It is 0 for slots.
@@ -95,8 +95,11 @@ func (r *Reserved) check() error {
 }
 
 func (r *Reserved) isPastRetention() bool {
-	if r.Settled || r.Canceled || r.kind() == kindHold || r.Limit.Window == bucket.Concurrency {
+	switch {
+	case r.Settled || r.Canceled || r.kind() == kindHold:
 		return r.Left <= 0
+	case r.Limit.Window == bucket.Concurrency:
+		return r.Left <= -endedRetention
 	}
 	return r.Left <= -SettleGrace
 }

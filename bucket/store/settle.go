@@ -32,7 +32,7 @@ func (s *Store) MayBeSync(now bucket.Instant, part int, key, id string) bool {
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
 	res := s.reservations.find(now, part, key, id)
-	return res != nil && !res.notSync
+	return res != nil && !res.notSync && !res.hasLapsed
 }
 
 func (s *Store) trySettle(now bucket.Instant, part int, st *bucket.Settlement) (result bucket.Settled, done bool, err error) {

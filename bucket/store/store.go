@@ -90,7 +90,7 @@ type Store struct {
 	//	stepTable      the takes in each sliding window            table, plans
 	//	banCounts      the counts of bans, and their bounds        capacity
 	//	extraTable     side data that few keys need                table, plans, returnList, stepTable, banCounts
-	//	reservations   reservations, slots and each returnList     table, plans, changeTracker, extraTable
+	//	reservations   reservations, slots and each returnList     table, plans, changeTracker, extraTable, refunds
 	//	refunds        refundable charges, and the holds on them   table, plans, changeTracker, extraTable
 	//
 	// A shard's lock guards its records, and the state of that shard in changeTracker, extraTable,
