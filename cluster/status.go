@@ -115,6 +115,8 @@ func (s Status) DiagnoseOutage() (problem, fix string) {
 	case s.hasBlockedPeerPort():
 		return fmt.Sprintf(prefix+"no quorum for %s, although gossip lists all holders", outage),
 			fmt.Sprintf("check that no firewall blocks a peer port (%s), which differs from the gossip port", s.peerAddresses())
+	case s.Role == RoleGateway:
+		return fmt.Sprintf(prefix+"no quorum for %s; this gateway reaches no holder that has one", outage), fix
 	case s.Joining:
 		return fmt.Sprintf(prefix+"the node has waited %s for a quorum of the holders to admit it", outage), fix
 	}

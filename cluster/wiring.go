@@ -87,8 +87,7 @@ func (n *Node) openCore(partitions int) error {
 	}
 	n.driver, err = driver.New(driver.Config{
 		Core: config, Peers: n.peers, Guard: n.guard, Events: n.self.events, Clock: n.self.clock, Log: n.self.log,
-		IsGateway: n.self.isGateway,
-		Commit:    n.journal.Commit,
+		Commit: n.journal.Commit,
 	})
 	return err
 }

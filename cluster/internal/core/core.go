@@ -35,6 +35,7 @@ type Core struct {
 	shutdown    *quorum.Shutdown
 	reporter    reporter       // adds membership information to messages
 	isPromoted  bool           // this incarnation began as a gateway
+	isPolling   bool           // see SetPolling
 	nonMemberAt bucket.Instant // last message from outside the view
 
 	saved        savedStore // saved buckets: from disk, or set aside, until merged

@@ -66,7 +66,8 @@
 //     duplicated and reordered. No timeout drops a copy: one that its holder may lack is set aside
 //     and offered to it (branch.go).
 //  12. A gateway has no partitions, replicas or vote. It learns the missing members from the
-//     holders, because degraded responses divide a limit among all nodes.
+//     holders, because degraded responses divide a limit among all nodes. They also tell it
+//     whether they have a quorum ([Standing]).
 //  13. A gateway becomes a holder when its view says so; its earlier exchanges are not votes. A
 //     holder cannot become a gateway without restarting, and counts as missing in a view that shows
 //     it as one.

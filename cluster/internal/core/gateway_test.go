@@ -209,3 +209,15 @@ func TestGatewayHearsLateReply(t *testing.T) {
 		t.Error("the reply does not count from its arrival until the next one is overdue")
 	}
 }
+
+// Polling adds at most 1,000 heartbeats per second at a holder, however many gateways there are.
+func TestPollingSlowsWithGatewayCount(t *testing.T) {
+	g := newTestCluster(t, "a", "G").cores["G"]
+	g.SetPolling(true)
+	for nodes, want := range map[int64]time.Duration{2: 250, 250: 250, 500: 500, 1000: 1000, 5000: 1000} {
+		g.counted.Store(nodes)
+		if got := g.heartbeatInterval(0); got != want*time.Millisecond {
+			t.Errorf("among %d nodes, a gateway polls every %v, want %d ms", nodes, got, want)
+		}
+	}
+}

@@ -79,7 +79,7 @@ func SlowRoundTrip(n *Core) time.Duration { return n.roster.Fences().SlowRoundTr
 // that holders can distinguish its exit from a network partition.
 func (n *Core) heartbeatInterval(now bucket.Instant) time.Duration {
 	if n.Gateway && !n.leaving && (n.Size() == 0 || n.voters.IsInView()) { // otherwise its voter set may be outdated
-		return max(n.GatewayHeartbeat, SlowRoundTrip(n))
+		return max(n.gatewayHeartbeat(), SlowRoundTrip(n))
 	}
 	if n.Gateway {
 		return max(n.steadyHeartbeat(), SlowRoundTrip(n))
@@ -89,6 +89,32 @@ func (n *Core) heartbeatInterval(now bucket.Instant) time.Duration {
 		return n.steadyHeartbeat()
 	}
 	return n.Heartbeat
+}
+
+// minPollGap is the mean time between the heartbeats that a holder gets from all polling gateways.
+// The holder may lack its quorum because it is overloaded.
+const minPollGap = time.Millisecond
+
+// gatewayHeartbeat returns a gateway's usual interval, or a shorter one while it polls.
+func (n *Core) gatewayHeartbeat() time.Duration {
+	if !n.isPolling {
+		return n.GatewayHeartbeat
+	}
+	return min(max(n.steadyHeartbeat(), time.Duration(n.Counted())*minPollGap), n.GatewayHeartbeat)
+}
+
+// SetPolling sets whether this gateway waits for a holder to report that it decides. It then sends
+// heartbeats more often.
+func (n *Core) SetPolling(isPolling bool) {
+	if isPolling && !n.isPolling {
+		n.fence.endIdle()
+	}
+	n.isPolling = isPolling
+}
+
+// GatewayTimeout returns the longest time that a gateway expects between two responses of the holder id.
+func (n *Core) GatewayTimeout(id ring.Member) time.Duration {
+	return n.GatewayHeartbeat + n.roster.Fences().TimeoutOf(id)
 }
 
 // steadyHeartbeat returns the interval under stable membership. It tolerates three consecutive

@@ -173,6 +173,8 @@ type Reply struct {
 
 	UpgradeHolders int // Claim: the holder count in a pre-journal snapshot, or 0
 
+	Standing Standing // Heartbeat: the caller of Core.Receive sets it, for gateways
+
 	defersFailover bool             // Claim: a missing member may still serve, or a restart lacks its quorum
 	reports        []replicaReport  // Claim
 	awaited        []ring.Partition // Handoff: requests wait for these, so send them first
@@ -181,6 +183,18 @@ type Reply struct {
 	wantedOffers   []ring.Partition // Merge: send the offered buckets
 	redirects      []PartitionInfo  // Merge: not held here, with any known holder
 }
+
+// A Standing says whether a node has a quorum.
+type Standing uint8
+
+// Standings.
+const (
+	Unreported Standing = iota // by a node of d8c31b6a
+	Deciding                   // it has a quorum
+	Paused                     // it has none, but may soon have one, so checks wait
+	NoQuorum                   // it has confirmed an outage, and applies on_lost without waiting
+	standings
+)
 
 // A PartitionInfo is a node's knowledge of one partition.
 type PartitionInfo struct {

@@ -65,6 +65,7 @@ func (c *codec) reply(r *Reply) {
 	packedField(c, 23, &r.unconfirmed, appendPartitions, (*reader).partitions)
 	packedField(c, 24, &r.wantedOffers, appendPartitions, (*reader).partitions)
 	packedField(c, 25, &r.redirects, appendPartitionInfos, (*reader).partitionInfos)
+	uintField(c, 26, &r.Standing, standings-1)
 	c.end()
 }
 

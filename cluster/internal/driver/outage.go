@@ -5,11 +5,12 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster/internal/core"
+	"github.com/noriahq/noria/cluster/internal/peers"
 	"github.com/noriahq/noria/cluster/internal/timing"
 )
 
 // An Outage is a period without a quorum. It ends when more than half of the holders acknowledge
-// this holder's heartbeats, or are visible to this gateway.
+// this holder's heartbeats, or when a holder tells this gateway that it decides.
 type Outage struct {
 	since  atomic.Int64 // start Instant plus 1; 0 if none
 	voters atomic.Int64
@@ -22,10 +23,7 @@ type Outage struct {
 // The caller holds mu.
 func (d *Driver) updateOutage(c *core.Core, now bucket.Instant) {
 	o, v := &d.outage, d.config.Peers.View()
-	decides := c.IsDeciding(now)
-	if d.config.IsGateway() {
-		decides = v == nil || 2*len(v.Voters(c)) > c.Size() || c.Size() == 0 && len(v.Holders()) > 0
-	}
+	decides, lacksQuorum := d.assessQuorum(c, now, v)
 	o.isJoining.Store(!c.IsAdmitted())
 	o.voters.Store(int64(c.Size()))
 	o.isEvenSplit.Store(!decides && c.IsEvenSplit(now))
@@ -35,7 +33,6 @@ func (d *Driver) updateOutage(c *core.Core, now bucket.Instant) {
 		o.since.CompareAndSwap(0, int64(now)+1)
 	}
 	start, isOut := o.Start()
-	lacksQuorum := isOut && v != nil && v.LacksQuorum(c, now)
 	// A joining node is already in an outage. If voters crash then, it waits for the failover as
 	// long as a voter does.
 	if isOut && !lacksQuorum && !c.IsAdmitted() {
@@ -45,6 +42,24 @@ func (d *Driver) updateOutage(c *core.Core, now bucket.Instant) {
 	if o.isCertain.Swap(isCertain) != isCertain {
 		d.config.Peers.Waiters().Wake()
 	}
+}
+
+// assessQuorum reports whether this node has a quorum and, if not, whether it has no prospect of one
+// either. The caller holds mu.
+func (d *Driver) assessQuorum(c *core.Core, now bucket.Instant, v *peers.View) (decides, lacksQuorum bool) {
+	if !c.Gateway {
+		decides = c.IsDeciding(now)
+		return decides, !decides && v != nil && v.LacksQuorum(c, now)
+	}
+	if v == nil {
+		return true, false
+	}
+	standing := d.standings.update(c, now, v)
+	c.SetPolling(standing != core.Deciding)
+	if _, isOut := d.outage.Start(); standing == core.Deciding || !isOut && d.standings.awaitsReport(c, now, v) {
+		return true, false
+	}
+	return false, standing == core.NoQuorum
 }
 
 // Start returns when the outage began, and whether there is one.
