@@ -66,6 +66,11 @@ type Config struct {
 	// GossipAdvertise is the host:port at which others reach Gossip, if it differs (NAT).
 	GossipAdvertise string
 
+	// SharedPort, if not 0, is a seed's gossip port that overlapping processes on this machine take
+	// turns at. If Gossip has another port, the node also accepts joins at this one once it is free,
+	// unless its last owner has no SharedPort. noria.Start sets it.
+	SharedPort uint16
+
 	// GossipKeyring encrypts gossip, and excludes nodes without a key. Keys may rotate at runtime.
 	// Default: none, so anyone who reaches the port can join and listen.
 	GossipKeyring *gossip.Keyring

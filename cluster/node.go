@@ -164,7 +164,7 @@ func (n *Node) gossipConfig(peer string) gossip.Config {
 	}
 	return gossip.Config{
 		ID: n.self.name, Boot: n.self.boot, Gateway: c.Role == RoleGateway, Bind: c.Gossip,
-		Advertise: c.GossipAdvertise, PeerAddr: peer, Label: c.Label,
+		Advertise: c.GossipAdvertise, SharedPort: c.SharedPort, PeerAddr: peer, Label: c.Label,
 		Program: c.Program, SkipOtherLabels: c.AloneAfter > 0,
 		RefuseTakenID: true, Candidate: c.Role == RoleAuto, Domain: shortDomain(c.FailureDomain),
 		Zone: shortDomain(c.Zone), RingFingerprint: c.ringFingerprint,
@@ -290,6 +290,10 @@ func (n *Node) Addrs() (gossip, peer string) {
 	}
 	return n.self.gossip.Addr(), n.peer
 }
+
+// ShareCount returns how many nodes split a limit under bucket.Share: the members, including missing
+// ones. It is 0 before the node has joined, and keeps its last value after the node stops.
+func (n *Node) ShareCount() int { return n.driver.Counted() }
 
 // SetPolicy gossips this node's policy hash (0 for none), so that Status shows mismatches. It does
 // not block and may be called at any time.

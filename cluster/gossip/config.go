@@ -48,6 +48,10 @@ type Config struct {
 	// means all interfaces. Default: 127.0.0.1:7946. It is ignored if Transport is set.
 	Bind string
 
+	// SharedPort, if not 0, is a seed's port that the processes on this machine take turns at. If
+	// Bind has another port, the node also accepts joins at this one once it is free.
+	SharedPort uint16
+
 	// Advertise is the IP:port at which peers reach Bind. Port 0 means Bind's port. Default: Bind
 	// or, for a wildcard Bind, the first usable of PeerAddr's IP, the source IP of the route to
 	// Near, and the default interface's private IP.

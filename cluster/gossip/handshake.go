@@ -12,7 +12,10 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"sync"
 	"time"
+
+	"github.com/noriahq/noria/cluster/internal/wait"
 )
 
 // A handshake identifies the node at a gossip address before joining it. Unlike memberlist's
@@ -22,6 +25,10 @@ type handshake struct {
 	Gossip  string `json:"gossip"`          // advertised address
 	Members int    `json:"members"`         // size of its cluster, including itself
 	Knows   bool   `json:"knows,omitempty"` // in responses: the requester's current incarnation is or was a member
+
+	// Older releases omit these.
+	Label     string `json:"label,omitempty"`
+	NeedsPort bool   `json:"needs_port,omitempty"` // it has no Config.SharedPort, so it cannot start if its port is taken
 }
 
 const (
@@ -68,7 +75,10 @@ func (g *Gossip) exchangeHandshakes(ctx context.Context, w *joinTransport, conn 
 }
 
 func (g *Gossip) localHandshake(w *joinTransport) handshake {
-	return handshake{Name: g.roster.self, Gossip: w.addr(), Members: len(g.View().Members)}
+	return handshake{
+		Name: g.roster.self, Gossip: w.addr(), Members: len(g.View().Members),
+		Label: g.config.Label, NeedsPort: g.config.SharedPort == 0,
+	}
 }
 
 // serveHandshake responds to the request in r, which excludes the magic byte. It ignores unreadable requests.
@@ -186,13 +196,23 @@ func (w *joinTransport) routeStreams(ctx context.Context, serve func(io.Reader, 
 		case <-ctx.Done():
 			return
 		case conn := <-w.NodeAwareTransport.StreamCh():
+			w.openStreams.Add(1)
+			stream := &handshakeConn{Conn: conn, serve: serve, onClose: sync.OnceFunc(func() { w.openStreams.Add(-1) })}
 			select {
-			case w.streams <- &handshakeConn{Conn: conn, serve: serve}:
+			case w.streams <- stream:
 			case <-ctx.Done():
-				conn.Close()
+				stream.Close()
 				return
 			}
 		}
+	}
+}
+
+// AwaitStreams blocks until no incoming stream is being served, or ctx ends. View then lists the nodes
+// whose joins had arrived.
+func (g *Gossip) AwaitStreams(ctx context.Context) {
+	if w, err := g.openTransport(); err == nil {
+		_ = wait.Poll(ctx, func() bool { return w.openStreams.Load() == 0 })
 	}
 }
 
@@ -203,6 +223,7 @@ func (w *joinTransport) StreamCh() <-chan net.Conn { return w.streams }
 type handshakeConn struct {
 	net.Conn
 	serve    func(io.Reader, net.Conn)
+	onClose  func()
 	sniffed  bool // the first byte has been read; only one goroutine reads
 	consumed bool
 }
@@ -222,4 +243,9 @@ func (c *handshakeConn) Read(b []byte) (int, error) {
 	c.consumed = true
 	c.serve(io.MultiReader(bytes.NewReader(b[1:n]), c.Conn), c.Conn)
 	return 0, io.EOF
+}
+
+func (c *handshakeConn) Close() error {
+	c.onClose()
+	return c.Conn.Close()
 }

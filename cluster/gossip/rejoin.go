@@ -218,7 +218,10 @@ func (g *Gossip) retryAddr(ctx context.Context, addr string) error {
 		if ip == g.Addr() || g.roster.addrs()[ip] || !g.mayRejoin(ctx, addr, ip) {
 			continue
 		}
+		count := len(g.Members())
 		switch err = g.joinAddr(ctx, ip); {
+		case err == nil && len(g.Members()) == count: // a member's Config.SharedPort, or another alias
+			return nil
 		case err == nil:
 			g.config.Logger.Info("reconnected to a missing node", "peer", ip)
 			return nil

@@ -57,7 +57,7 @@ func openSockets(at netip.AddrPort, guard *inputGuard) (*sockets, error) {
 		closed: make(chan struct{}),
 	}
 	s.readers.Go(s.readPackets)
-	s.readers.Go(s.acceptStreams)
+	s.readers.Go(func() { s.acceptStreams(tcp) })
 	return s, nil
 }
 
@@ -84,9 +84,10 @@ func (s *sockets) readPackets() {
 // acceptBackoff follows errors such as EMFILE.
 const acceptBackoff = 100 * time.Millisecond
 
-func (s *sockets) acceptStreams() {
+// acceptStreams passes on the connections of listener, until that or s is closed.
+func (s *sockets) acceptStreams(listener net.Listener) {
 	for {
-		conn, err := s.tcp.Accept()
+		conn, err := listener.Accept()
 		if errors.Is(err, net.ErrClosed) {
 			return
 		}

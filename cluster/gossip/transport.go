@@ -8,6 +8,7 @@ import (
 	"net/netip"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -21,6 +22,8 @@ type joinTransport struct {
 	ip      net.IP // advertised
 	port    int
 	streams chan net.Conn // for memberlist; routeStreams sends to it
+
+	openStreams atomic.Int64 // incoming ones
 
 	mu       sync.Mutex
 	closed   bool                    // guarded by mu

@@ -56,5 +56,8 @@ func sharesPort(a, b Config) bool {
 	if a.Node.GossipTransport != nil || b.Node.GossipTransport != nil { // the addresses may be on different networks
 		return false
 	}
+	if a.Node.SharedPort != 0 && a.Node.SharedPort == b.Node.SharedPort { // a fallback node takes it once it is free
+		return true
+	}
 	return isSame(a.Node.Gossip, b.Node.Gossip) || isSame(a.Peers.Listen, b.Peers.Listen)
 }

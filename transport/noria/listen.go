@@ -23,7 +23,7 @@ const defaultGossipPort = "7946"
 // A listenOption is a candidate gossip address with its discovery sources.
 type listenOption struct {
 	host, port string // an empty host means all addresses
-	isFallback bool   // the preferred port is taken
+	sharedPort uint16 // see cluster.Config.SharedPort
 	seeds      []string
 	find       func(ctx context.Context) ([]string, error)
 }
@@ -59,8 +59,11 @@ func (c Config) listenOptions() ([]listenOption, error) {
 		p.find = discover.New("", others...).Find
 	}
 	if c.Listen == "" {
+		if port, err := strconv.ParseUint(p.port, 10, 16); err == nil && len(c.Join) > 0 {
+			p.sharedPort = uint16(port)
+		}
 		free := p
-		free.port, free.isFallback = "0", true
+		free.port = "0"
 		return []listenOption{p, free}, nil
 	}
 	var err error
@@ -97,12 +100,12 @@ func (c Config) withShorthands() (Config, error) {
 // configAt completes c for a node at p.
 func (c Config) configAt(p listenOption, log *warningLog) Config {
 	if c.Name == "" {
-		c.Name = c.newName(p)
+		c.Name = newName(c.needsSuffix(p))
 	}
 	logger := log.logger()
 	n := &c.Node
 	n.Name, n.Gossip, n.Seeds, n.FindSeeds, n.Logger = c.Name, net.JoinHostPort(p.host, p.port), p.seeds, p.find, logger
-	n.Embedded = true
+	n.SharedPort, n.Embedded = p.sharedPort, true
 	if c.Peers.Listen == "" && c.Peers.Mount == nil {
 		c.Peers.Listen = net.JoinHostPort(p.host, strconv.Itoa(c.PeerPort))
 	}
@@ -126,17 +129,18 @@ func (c Config) savedName() string {
 	return cluster.StateOwner(c.Node.StateDir)
 }
 
-// newName returns the name of a node at p that has none yet.
-func (c Config) newName(p listenOption) string {
+// needsSuffix reports whether the host name could be another node's. A fixed port shows that it is not,
+// but only while the process runs, and a saved name outlives that.
+func (c Config) needsSuffix(p listenOption) bool { return p.port == "0" || c.Node.StateDir != "" }
+
+// newName returns the host name. A suffix is random, because containers may share their process ID too.
+func newName(hasSuffix bool) string {
 	host, err := os.Hostname()
 	if err != nil || host == "" {
 		host = "node"
 	}
-	switch {
-	case c.Node.StateDir != "" && p.isFallback: // the name outlives the process, whose ID another may get
+	if hasSuffix {
 		return fmt.Sprintf("%s-%08x", host, rand.Uint32())
-	case c.Node.StateDir == "" && p.port == "0":
-		return fmt.Sprintf("%s-%d", host, os.Getpid())
 	}
 	return host
 }

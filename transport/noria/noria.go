@@ -47,8 +47,8 @@ import (
 // Config configures Start. The zero value starts a single node that local processes can join.
 type Config struct {
 	// Name is the node's unique ID, 1 to 128 bytes, preferably stable across restarts. Default: the
-	// name saved in StateDir, or else the host name. That gets a suffix if the gossip port is taken or,
-	// without StateDir, is 0.
+	// name saved in StateDir, or else the host name, with a random suffix if it could collide or will
+	// be saved.
 	Name string
 
 	// Join lists seeds, which may include this node: HOST:PORT, dns://NAME:PORT, srv://NAME or
@@ -166,14 +166,14 @@ func Start(ctx context.Context, c Config) (_ *Fleet, err error) {
 	}
 	waiting, cancel := context.WithTimeoutCause(ctx, c.StartWait, errStartTimeout)
 	defer cancel()
-	for i, at := range options {
-		err = f.start(waiting, c.configAt(at, log), log)
-		if !errors.Is(err, syscall.EADDRINUSE) || i == len(options)-1 {
-			break
-		}
-	}
-	if isNameSaved && errors.Is(err, cluster.ErrNameTaken) {
-		err = fmt.Errorf("%w; this name is saved in the state directory: stop that node, or use a new directory instead of a copy", err)
+	err = f.startAtFirstFree(waiting, c, options, log)
+	switch {
+	case !errors.Is(err, cluster.ErrNameTaken):
+	case isNameSaved:
+		err = fmt.Errorf("%w; this name is saved in the state directory: stop that node first, or use an empty directory, which gets a unique name", err)
+	case c.Name == "" && c.opensOwnPorts(): // another container has this host name
+		c.Name = newName(true)
+		err = f.startAtFirstFree(waiting, c, options, log)
 	}
 	if f.run == nil {
 		if ctx.Err() != nil {
@@ -186,6 +186,21 @@ func Start(ctx context.Context, c Config) (_ *Fleet, err error) {
 	}
 	context.AfterFunc(ctx, func() { f.linger(newCancellation(ctx, f.log)) }) //nolint:contextcheck // ctx has ended
 	return f, err
+}
+
+// startAtFirstFree is start with the first of options whose port is free.
+func (f *Fleet) startAtFirstFree(ctx context.Context, c Config, options []listenOption, log *warningLog) (err error) {
+	for _, at := range options {
+		if err = f.start(ctx, c.configAt(at, log), log); !errors.Is(err, syscall.EADDRINUSE) {
+			break
+		}
+	}
+	return err
+}
+
+// opensOwnPorts reports whether a second node can start from c, after the first has closed its ports.
+func (c Config) opensOwnPorts() bool {
+	return c.Node.GossipTransport == nil && c.Peers.Listener == nil && c.Peers.Mount == nil
 }
 
 // start starts a node and waits for readiness. It sets f.run if the node keeps running.

@@ -52,15 +52,6 @@ func TestSavedNameOfLiveMemberStopsNode(t *testing.T) {
 	}
 }
 
-// A free port that was asked for is not a taken one.
-func TestNewStateDirTakesHostName(t *testing.T) {
-	testtier.Realtime(t)
-	host, _ := os.Hostname()
-	if name := nameOf(start(t, noria.Config{Listen: "127.0.0.1:0", StateDir: t.TempDir()})); name != host {
-		t.Errorf("the name is %s, want %s", name, host)
-	}
-}
-
 // Instances on one machine form one cluster, and keep their names whichever gets the port.
 func TestInstancesWithStateDirsShareMachine(t *testing.T) {
 	testtier.Realtime(t)
@@ -96,8 +87,8 @@ func TestInstancesWithStateDirsShareMachine(t *testing.T) {
 	}
 	names := run(1)
 	host, _ := os.Hostname()
-	if sorted := slices.Sorted(slices.Values(names)); sorted[0] != host || !strings.HasPrefix(sorted[1], host+"-") {
-		t.Errorf("the names are %q, want %s, and two with a suffix", names, host)
+	if slices.ContainsFunc(names, func(name string) bool { return !strings.HasPrefix(name, host+"-") }) {
+		t.Errorf("the names are %q, want %s with a suffix", names, host)
 	}
 	if again := run(0); !slices.Equal(again, names) {
 		t.Errorf("the names are %q after a restart, want %q", again, names)
