@@ -3,6 +3,7 @@ package noria
 import (
 	"context"
 	"log/slog"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -26,6 +27,8 @@ type cancellation struct {
 	isSignal   bool         // from signal.NotifyContext, so a few last requests are normal
 	nextLog    atomic.Int64 // a Duration after at
 	isIsolated atomic.Bool  // the last known members stopped responding
+
+	handedOff atomic.Pointer[string] // the node's name, once it has left without keeping a partition
 }
 
 func newCancellation(ctx context.Context, log *slog.Logger) *cancellation {
@@ -45,9 +48,14 @@ func (c *cancellation) logUse() {
 }
 
 // accepts reports whether to use the node's decisions. A departed node learns of no new holders, so
-// its first degraded denial switches to local limiting.
+// its first degraded denial switches to local limiting. So does its first decision as a holder: it takes
+// over when its last known peers leave, although their successors have the buckets.
 func (c *cancellation) accepts(ds bucket.Decisions) bool {
-	if i := ds.DeniedBy(); i >= 0 && ds[i].Degraded && !c.isSignal {
+	self := c.handedOff.Load()
+	hasTakenOver := self != nil && slices.ContainsFunc(ds, func(d bucket.Decision) bool {
+		return d.Source == bucket.FromHolder && d.Node == *self
+	})
+	if i := ds.DeniedBy(); hasTakenOver || i >= 0 && ds[i].Degraded && !c.isSignal {
 		c.isIsolated.Store(true)
 		return false
 	}

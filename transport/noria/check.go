@@ -63,8 +63,8 @@ func (f *Fleet) callHooks(ctx context.Context, hooks []hook, r *bucket.Request, 
 //
 // While the node is not running, this process decides by the fallback rule r.OnLost, using local
 // buckets for Share and PerProcess. These start full, and on joining, the higher consumption of each
-// key wins. After a ready node closes or fails, those for Share start empty and refill normally, so
-// spent tokens are not granted twice. A quota has no local bucket under Share, and is Undecided.
+// key wins. After a ready node closes or fails, those for Share start empty, and refill at its last
+// share of the rate. A quota has no local bucket under Share, and is Undecided.
 func (f *Fleet) Check(ctx context.Context, r bucket.Request) (bucket.Decision, error) {
 	f.limitConflicts.Observe(&r)
 	hooks := f.hooks.Load()
@@ -139,6 +139,7 @@ func (f *Fleet) isFinal(rs []bucket.Request, ds bucket.Decisions, err error) boo
 	c := f.canceled.Load()
 	isCanceled := c != nil && !f.isClosed.Load()
 	if errors.Is(err, cluster.ErrNotReady) {
+		f.keepShare()
 		if !isCanceled {
 			f.local.emptyAt(f.run.endTime)
 		}
@@ -147,6 +148,7 @@ func (f *Fleet) isFinal(rs []bucket.Request, ds bucket.Decisions, err error) boo
 	if err != nil || !isCanceled {
 		return true
 	}
+	f.keepShare()
 	f.local.mirror(rs, ds)
 	return c.accepts(ds)
 }
@@ -216,6 +218,7 @@ func (l *localLimiter) overdraw(r bucket.Request) error {
 	if r.OnLost == bucket.Share {
 		r.ColdStart = bucket.Empty // as in checkAll
 	}
+	toShare(&r, l.shareCount.Load())
 	if r.Reserve > 0 {
 		return l.store().Charge(l.now(), partitionOf(r.Key), &r)
 	}

@@ -132,9 +132,13 @@ func (f *Fleet) awaitJoin(ctx context.Context) {
 
 // linger leaves the cluster, then serves until Close or lingerTime.
 func (f *Fleet) linger(c *cancellation) {
+	f.keepShare()
 	f.canceled.Store(c)
 	r := f.run
 	r.leave(leaveTimeout)
+	if s := r.node.Status(); s.Partitions == 0 {
+		c.handedOff.Store(new(string(s.Node)))
+	}
 	timer := time.NewTimer(lingerTime)
 	defer timer.Stop()
 	select {
@@ -147,7 +151,7 @@ func (f *Fleet) linger(c *cancellation) {
 
 // Close hands off the node's buckets and stops it, within 20 s. It returns the node's errors,
 // including an earlier failure, and cluster.ErrBucketsLost if no staying instance responded in time.
-// Later requests get only newly refilled tokens; see Check.
+// Later requests get its share of the refill; see Check.
 //
 // Always call Close before exiting. Canceling Start's context also begins the handoff, and the node
 // then serves for another minute or until Close, but exiting mid-handoff looks like a crash.
@@ -157,6 +161,7 @@ func (f *Fleet) Close() error {
 	if r == nil {
 		return nil
 	}
+	f.keepShare()
 	r.leave(leaveTimeout)
 	return r.end()
 }

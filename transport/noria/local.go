@@ -24,6 +24,9 @@ type localLimiter struct {
 	swept  atomic.Int64        // the second of the last sweep
 	empty  sync.Once
 	isCold atomic.Bool // emptyAt was called
+
+	shareCount atomic.Int64 // see shareAmong
+	sharing    sync.Mutex   // makes trimShare and the take that follows atomic
 }
 
 const (
@@ -76,6 +79,12 @@ func (l *localLimiter) checkAll(rs []bucket.Request) (bucket.Decisions, error) {
 	}
 	ds := make(bucket.Decisions, len(rs))
 	var items []store.Item
+	var positions []int // of items in rs
+	count := l.shareCount.Load()
+	if count > 1 {
+		l.sharing.Lock()
+		defer l.sharing.Unlock()
+	}
 	for i, r := range rs {
 		if err := l.store().Check(&r); err != nil {
 			return nil, err
@@ -86,8 +95,14 @@ func (l *localLimiter) checkAll(rs []bucket.Request) (bucket.Decisions, error) {
 			r.Tentative = r.Tentative || l.isCold.Load() // a cold start must not trigger a ban
 		}
 		switch {
+		case isLocal(&r) && !toShare(&r, count):
+			if r.Cost > 0 {
+				ds[i] = bucket.Decision{RetryAfter: time.Second}
+			}
 		case isLocal(&r):
+			l.trimShare(&r, count)
 			items = append(items, store.Item{Partition: partitionOf(r.Key), Request: &r})
+			positions = append(positions, i)
 		case r.OnLost != bucket.Allow && (r.Cost > 0 || bucket.IsQuota(&r.Limit)):
 			ds[i] = bucket.Decision{Undecided: bucket.IsQuota(&r.Limit), RetryAfter: time.Second}
 		}
@@ -95,16 +110,15 @@ func (l *localLimiter) checkAll(rs []bucket.Request) (bucket.Decisions, error) {
 	if denied := bucket.Denial(rs); denied != nil {
 		return denied, nil
 	}
-	takes := len(items) > 0 && ds.DeniedBy() < 0
-	if takes {
+	if len(items) > 0 && ds.DeniedBy() < 0 {
 		if _, err := l.store().TakeAll(l.now(), items, false); err != nil {
 			return nil, err
 		}
+		for k, i := range positions {
+			ds[i] = items[k].Decision
+		}
 	}
 	for i := range ds {
-		if takes && isLocal(&rs[i]) {
-			ds[i], items = items[0].Decision, items[1:]
-		}
 		ds[i].Degraded, ds[i].Source = true, bucket.FromDegraded
 	}
 	return ds, nil
@@ -146,6 +160,7 @@ func (l *localLimiter) settle(all []bucket.Settlement, settled []bucket.Settled)
 }
 
 func (l *localLimiter) refund(r bucket.Request) (bucket.Decision, error) {
+	toShare(&r, l.shareCount.Load())
 	_, d, err := l.store().Credit(l.now(), partitionOf(r.Key), &r)
 	d.Degraded, d.Source = true, bucket.FromDegraded
 	return d, err
@@ -184,8 +199,10 @@ func (l *localLimiter) mirror(rs []bucket.Request, ds bucket.Decisions) {
 			continue
 		}
 		hasLevel := !d.Degraded && (!d.Allowed || ds.DeniedBy() < 0)
-		if left, ok := l.tokens(rs[i].Key, rs[i].Limit); ok && hasLevel && left > d.Remaining {
-			r := bucket.Request{Key: rs[i].Key, Limit: rs[i].Limit, Cost: left - d.Remaining}
+		r := bucket.Request{Key: rs[i].Key, Limit: rs[i].Limit, OnLost: rs[i].OnLost}
+		toShare(&r, l.shareCount.Load())
+		if left, ok := l.tokens(r.Key, r.Limit); ok && hasLevel && left > d.Remaining {
+			r.Cost, r.OnLost = left-d.Remaining, bucket.Share
 			_, _, _ = l.store().Drain(l.now(), partitionOf(r.Key), &r) // if the store is full, the key starts anew
 		}
 	}

@@ -140,7 +140,7 @@ func TestLatePeer(t *testing.T) {
 	})
 }
 
-// A Fleet that is used after its context has ended logs an error, admits new users, and keeps spent limits spent.
+// A Fleet that is used after its context has ended logs an error, admits new users within its share, and keeps spent limits spent.
 func TestCanceledContext(t *testing.T) {
 	testtier.Slow(t)
 	for _, others := range []int{0, 2} {
@@ -156,10 +156,11 @@ func TestCanceledContext(t *testing.T) {
 			for _, peer := range peers {
 				p.check(peer.Close())
 			}
-			p.spendRate(f, "later", 6, 5)
+			share := 5 / (others + 1)
+			p.spendRate(f, "later", 6, share)
 			<-f.Done()
-			p.spendRate(f, "last", 6, 5)
-			p.spendRate(f, "early", 5, 2)
+			p.spendRate(f, "last", 6, share)
+			p.spendRate(f, "early", 5, min(share, 2))
 		})
 	}
 }
