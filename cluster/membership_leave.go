@@ -30,9 +30,11 @@ import (
 // With Config.StateDir the node first waits 1.25 s, in case the whole cluster is stopping, and saves.
 // Finally it stops deciding, so that the files miss nothing, and saves the remaining buckets.
 //
+// If no other member stays, the node first looks for a successor among its seeds and pending joins.
+//
 // Status immediately reports not ready, but the node serves until Run's context ends. Leave returns
 // ErrNotReady before Run has opened the ports, ErrNotSaved if the last save failed, and
-// ErrBucketsLost if a member may stay but none is known to have some of the buckets.
+// ErrBucketsLost if a member or successor may stay but none is known to have some of the buckets.
 func (n *Node) Leave(ctx context.Context) (err error) {
 	defer n.guard.Catch(&err)
 	if err := n.HandOver(ctx); err != nil {
@@ -44,6 +46,7 @@ func (n *Node) Leave(ctx context.Context) (err error) {
 	refunding, cancel := withHalfOfTime(ctx, timing.RefundFor)
 	defer cancel()
 	_ = wait.Poll(refunding, func() bool { return n.refunds.AreDone() && !n.charger.hasDeliverable() })
+	wasLast, silentErr := n.meetSuccessors(ctx)
 	resigning, cancel := withHalfOfTime(ctx, maxResignTime)
 	defer cancel()
 	_ = wait.Poll(resigning, func() (mayExit bool) {
@@ -54,7 +57,38 @@ func (n *Node) Leave(ctx context.Context) (err error) {
 	if !n.evacuator.HasBegun() { // buckets may have come back meanwhile, if every holder in the view is leaving
 		n.evacuator.SendCopies(n.guard.Context(ctx))
 	}
-	return n.self.openGossip().Leave(ctx)
+	err = n.self.openGossip().Leave(ctx)
+	if wasLast {
+		n.serveLateSuccessor(ctx, silentErr)
+	}
+	return err
+}
+
+// maxSuccessorWait bounds each search for a successor.
+const maxSuccessorWait = 10 * time.Second
+
+// meetSuccessors looks for a successor if this node is the last: it has buckets, and no other member
+// stays. The error names the silent addresses where one may be running.
+func (n *Node) meetSuccessors(ctx context.Context) (wasLast bool, err error) {
+	hasSuccessor := func() bool { return n.peers.Followed().HasOtherHolder() }
+	if n.peers.View() == nil || hasSuccessor() || !n.evacuator.HasCopies() {
+		return false, nil
+	}
+	ctx, cancel := withHalfOfTime(n.guard.Context(ctx), maxSuccessorWait)
+	defer cancel()
+	return true, n.membership.joiner.MeetSuccessors(ctx, n.self.openGossip(), hasSuccessor)
+}
+
+// serveLateSuccessor runs when no node can join anymore. It sends the buckets to a successor that joined
+// at the last moment, and reports them as lost if one is silent or still joining.
+func (n *Node) serveLateSuccessor(ctx context.Context, silentErr error) {
+	err := cmp.Or(n.membership.joiner.UnmetSuccessor(n.self.openGossip()), silentErr)
+	if n.peers.Followed().HasOtherHolder() && !n.evacuator.HasBegun() {
+		n.evacuator.SendCopies(n.guard.Context(ctx))
+	}
+	if err != nil && n.evacuator.HasCopies() {
+		n.evacuator.Abandon(err)
+	}
 }
 
 // withHalfOfTime returns a context that ends after timeout, or after half of ctx's remaining time.
@@ -88,6 +122,7 @@ func (n *Node) HandOver(ctx context.Context) (err error) {
 	if isFirst {
 		n.self.log.Info("leaving")
 		n.evacuator.Begin()
+		_, _ = n.meetSuccessors(ctx) // Leave looks again, and reports the error
 		if awaitOtherLeavers(ctx, n.driver) {
 			g.SetDraining(true) // or the others would hand their partitions to this node while it saves
 		}

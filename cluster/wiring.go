@@ -156,7 +156,8 @@ func (n *Node) connectMembership() {
 		Gossiped: func() gossip.View { return n.self.openGossip().View() }, OnAmend: n.self.events.AddChanges,
 	})
 	n.evacuator = evacuation.New(evacuation.Config{
-		Driver: n.driver, Peers: n.peers, Transport: c.Transport, HasState: c.State != nil, Log: n.self.log,
+		Driver: n.driver, Peers: n.peers, Transport: c.Transport, Log: n.self.log,
+		HasState: c.State != nil && !c.Embedded, // a service's next process may overlap, with another directory
 		Gossiped: func() gossip.View { return n.self.openGossip().View() },
 	})
 	n.readiness = readiness{self: &n.self, peers: n.peers, driver: n.driver, election: n.membership.election, ledger: n.ledger}

@@ -41,7 +41,7 @@ type Config struct {
 	Peers     *peers.Directory
 	Transport protocol.Transport
 	Gossiped  func() gossip.View
-	HasState  bool // buckets that nobody takes stay on disk
+	HasState  bool // buckets that nobody takes stay on disk, for this node's next run
 	Log       *slog.Logger
 }
 
@@ -50,8 +50,8 @@ type Evacuator struct {
 	config   Config
 	forecast forecast
 
-	hasBegun, hasResigned atomic.Bool
-	err                   atomic.Pointer[error]
+	hasBegun, hasSent, isAbandoned, hasResigned atomic.Bool
+	err                                         atomic.Pointer[error]
 }
 
 // New returns an Evacuator, which starts nothing.
@@ -139,6 +139,7 @@ func (e *Evacuator) SendCopies(ctx context.Context) {
 	began := time.Now()
 	receiver, err := e.deliver(ctx, e.sendCopiesTo)
 	if err == nil {
+		e.hasSent.Store(true)
 		e.config.Log.Info("sent the remaining buckets to a staying member", "peer", receiver, "partition_count", len(all), "took", time.Since(began))
 		return
 	}
@@ -148,6 +149,17 @@ func (e *Evacuator) SendCopies(ctx context.Context) {
 		}
 		err = errCutOff
 	}
+	e.Abandon(err)
+}
+
+// HasCopies reports whether this node has copies that it has neither passed on nor reported as lost.
+func (e *Evacuator) HasCopies() bool {
+	return !e.hasSent.Load() && !e.isAbandoned.Load() && len(e.remaining()) > 0
+}
+
+// Abandon stops deciding, and reports the remaining copies as lost because of err.
+func (e *Evacuator) Abandon(err error) {
+	e.isAbandoned.Store(true)
 	lost := 0
 	e.step(func(ev core.Evacuation, now bucket.Instant) { lost = len(ev.Abandon(now)) })
 	switch {

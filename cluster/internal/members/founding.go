@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -45,7 +44,7 @@ func (j *Joiner) AwaitSilent(ctx context.Context, g Gossip) {
 	if !j.config.MayBootstrap || j.attempts.servesAlone.Load() || hasRunningCluster(g.Members()) {
 		return
 	}
-	s := &survey{gossip: g, meetings: make(chan struct{}, maxMeetings), pending: map[string]bool{}}
+	s := newSurvey(g)
 	ctx, cancel := context.WithCancel(ctx)
 	defer s.tasks.Wait()
 	defer cancel()
@@ -63,15 +62,24 @@ func (j *Joiner) possibleMembers(ctx context.Context, g Gossip) map[string]func(
 		byAddr[m.Gossip] = func(id ring.Member) bool { return id == m.ID }
 	}
 	found, _ := g.Find(ctx) // Join reports the error
-	resolving, cancel := context.WithTimeout(ctx, HandshakeWait)
-	defer cancel()
-	for _, addr := range resolveSeeds(resolving, slices.Concat(j.config.Seeds, found[:min(len(found), maxSweep)])) {
-		byAddr[addr] = func(ring.Member) bool { return true }
+	for _, addr := range j.seedAddrs(ctx, found, nil) {
+		byAddr[addr] = isAnyMember
 	}
 	for _, m := range g.Members() {
 		delete(byAddr, m.Gossip)
 	}
 	return byAddr
+}
+
+// seedAddrs returns the distinct IP:ports of the seeds and of found, less those of members.
+func (j *Joiner) seedAddrs(ctx context.Context, found []string, members []gossip.Member) []string {
+	ctx, cancel := context.WithTimeout(ctx, HandshakeWait)
+	defer cancel()
+	addrs := resolveSeeds(ctx, slices.Concat(j.config.Seeds, found[:min(len(found), maxSweep)]))
+	slices.Sort(addrs)
+	return slices.DeleteFunc(slices.Compact(addrs), func(addr string) bool {
+		return slices.ContainsFunc(members, func(m gossip.Member) bool { return m.Gossip == addr })
+	})
 }
 
 func (j *Joiner) awaitSurvey(ctx context.Context, s *survey) {
@@ -93,7 +101,7 @@ func (j *Joiner) awaitSurvey(ctx context.Context, s *survey) {
 			return
 		case waited >= HandshakeWait:
 			err := fmt.Errorf("%w: %s: %w; a slow cluster may be running there, so this node waits up to %v before it starts one",
-				ErrNoSeed, strings.Join(addrs[:min(len(addrs), maxSilentListed)], ", "), gossip.ErrSilent, timeout)
+				ErrNoSeed, listAddrs(addrs), gossip.ErrSilent, timeout)
 			if j.attempts.silentErr.Swap(&err) == nil {
 				j.log.Warn("waiting for silent addresses before starting a cluster", "address_count", len(addrs), "err", err)
 			}
@@ -117,6 +125,10 @@ type survey struct {
 
 	mu      sync.Mutex
 	pending map[string]bool // by address, whether it has accepted a connection; guarded by mu
+}
+
+func newSurvey(g Gossip) *survey {
+	return &survey{gossip: g, meetings: make(chan struct{}, maxMeetings), pending: map[string]bool{}}
 }
 
 // start tries addr in the background, and joins the node there if that is wanted.
