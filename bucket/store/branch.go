@@ -67,10 +67,10 @@ func (s *Store) Restore(now bucket.Instant, part int, states []State, reserved [
 	exchange := refundExchange{store: s, now: now, part: part}
 	if ours == 0 || !incoming.hasBranch {
 		states, reserved = exchange.run(states, reserved)
-		return errors.Join(s.Import(now, part, states), s.ImportReserved(now, part, reserved))
+		return errors.Join(s.Import(now, part, states), exchange.importReserved(reserved))
 	}
 	errs := []error{s.Branch(now, part, incoming.branch)}
-	exchange.ours, exchange.theirs = max(ours, incoming.branch), incoming.branch
+	exchange.ours, exchange.theirs, exchange.isSum = max(ours, incoming.branch), incoming.branch, ours != incoming.branch
 	states, reserved = exchange.run(states, reserved)
 	here, theirs := groupByAccount(s.Export(now, part)), groupByAccount(states)
 	if theirs.branch == ours {
@@ -92,8 +92,7 @@ func (s *Store) Restore(now bucket.Instant, part int, states []State, reserved [
 		reserved = allowReturns(reserved)
 		canceled = s.refunds.recordSum(now, part, sums, reserved)
 	}
-	errs = append(errs, s.ImportReserved(now, part, reserved))
-	exchange.markImported(reserved)
+	errs = append(errs, exchange.importReserved(reserved))
 	for i := range canceled {
 		_ = s.Cancel(now, part, &bucket.Request{Key: canceled[i].key}, canceled[i].attempt) // if frozen, the next holder gets the rollback
 	}

@@ -47,6 +47,7 @@ type charge struct {
 	isReplicated bool // a replica may know which attempts hold it
 	imported     bool // another store made it, and sent its name but not its ID
 	inOneCopy    bool // only one of two merged copies has it: see merging.go
+	isDetached   bool // a merged copy had canceled its reservation, but that refund is missing here
 
 	part          int
 	id            string // request ID; "" if absent or unknown

@@ -11,15 +11,17 @@ import (
 // A merge keeps the larger debt, and a reservation that either copy has settled stays settled. If
 // the larger debt comes from the copy in which the reservation is still open, its refund would be
 // lost for good. So before the merge, each copy applies the refunds of the settlements that only
-// the other has. Sliding windows are exempt, because their logs record refunds. Cancellations are
-// not exchanged: one frees the ID, so the other copy's reservation may belong to a retry that was
-// admitted.
+// the other has, including those of an ID's earlier rounds. Sliding windows are exempt, because their
+// logs record refunds.
+//
+// Cancellations are not exchanged: one frees the ID, so the other copy's reservation may belong to a
+// retry that was admitted. Its charge stays refundable instead, for the failed attempt that repeats
+// its rollback at each new holder.
 //
 // Each diverged copy is a branch, and a key's spend on it is its share (see branch.go). A quota's
 // refund lowers the share of the branch on which it was made. It must lower the same share in the
-// other copy, or the sum would count the refund twice. Stores do not exchange that branch, so an
-// imported refund is attributed to the current branch of its copy. If it was made on an earlier
-// branch, the merge may overcount spend, but never undercounts it.
+// other copy, or the sum would count the refund twice. If that branch is unknown, the refund is
+// attributed to a later one. The merge may then overcount spend, but never undercounts it.
 
 // A missingRefund is a refund that an incoming copy lacks.
 type missingRefund struct {
@@ -37,6 +39,9 @@ type refundExchange struct {
 	// ours and theirs are the current branches of the partition and of the incoming copy. Both are
 	// 0 if the merge only takes the larger debt.
 	ours, theirs uint64
+	isSum        bool // the two were on different branches before the merge
+
+	canceled []Reserved // open in one copy, and canceled in the other
 }
 
 // run applies the incoming copy's refunds to the partition, and returns that copy with the
@@ -53,7 +58,7 @@ func (x *refundExchange) run(states []State, reserved []Reserved) ([]State, []Re
 		}
 	}
 	if len(missing) == 0 {
-		return states, reserved
+		return x.withEmptyShares(states, reserved), reserved
 	}
 	states, reserved = slices.Clone(states), slices.Clone(reserved)
 	byKey, open := map[string]*State{}, map[string][]*Reserved{}
@@ -74,11 +79,26 @@ func (x *refundExchange) run(states []State, reserved []Reserved) ([]State, []Re
 			x.refundIncoming(byKey[key], byKey, open[key], refunds)
 		}
 	}
-	return states, reserved
+	return x.withEmptyShares(states, reserved), reserved
 }
 
-// compare reconciles the incoming reservation r with the local one. If only r is settled, it
-// applies the refund locally. If only the local one is, it returns the refund that r's copy lacks.
+// withEmptyShares adds a share of 0 for the branch of each incoming settlement, unless there is one.
+// A copy omits empty shares, so the merge would keep a local negative one that later spend has
+// made up for.
+func (x *refundExchange) withEmptyShares(states []State, reserved []Reserved) []State {
+	states = slices.Clip(states)
+	for i := range reserved {
+		r := &reserved[i]
+		if st := (State{Key: r.Key, Limit: r.Limit}); x.theirs != 0 && r.SettledOn != 0 && hasAccount(&st) {
+			st.Key = shareKey(accountOf(&st), shareID{branch: r.SettledOn})
+			states = append(states, st) // account.addShare ignores a repeated record
+		}
+	}
+	return states
+}
+
+// compare reconciles the incoming reservation r with the local one. If the local copy lacks a
+// refund, it applies it. If r's copy does, it returns it.
 func (x *refundExchange) compare(r *Reserved) (m missingRefund) {
 	s := x.store
 	if r.Limit.Window == bucket.Sliding || r.check() != nil {
@@ -89,35 +109,68 @@ func (x *refundExchange) compare(r *Reserved) (m missingRefund) {
 	defer sh.mu.Unlock()
 	s.closer.closeDue(x.now, x.part)
 	now := max(x.now, s.minTime[s.table.shardIndex(x.part)])
-	switch res := s.reservations.find(now, x.part, r.Key, r.ID); {
-	case res == nil || res.round != r.Round || (res.state == settled) == r.Settled:
-	case res.state == settled:
-		m.tokens = res.cost - res.charged
-		if branch := cmp.Or(res.settledOn, x.ours); x.theirs != 0 && branch != x.theirs {
+	res := s.reservations.find(now, x.part, r.Key, r.ID)
+	if res == nil {
+		return m
+	}
+	switch own := res.export(now, s.plans.at(res.plan)); {
+	case r.isSupersededBy(&own) && own.Canceled:
+		x.canceled = append(x.canceled, *r)
+	case own.isSupersededBy(r) && r.Canceled:
+		x.canceled = append(x.canceled, own)
+	case r.isSupersededBy(&own):
+		m.tokens = r.Cost - r.costGiven(&own)
+		if branch := cmp.Or(own.SettledOn, x.ours); x.theirs != 0 && branch != x.theirs {
 			m.branch = branch
 		}
-	default:
-		for _, each := range append(s.reservations.copiesOf(now, x.part, r.Key, r.ID), res) {
-			x.refundLocal(now, each, r)
+	case own.isSupersededBy(r):
+		all := []*reservation{res}
+		if own.Round == r.Round { // otherwise the copies have settlements of their own
+			all = append(s.reservations.copiesOf(now, x.part, r.Key, r.ID), res)
+		}
+		for _, each := range all {
+			x.refundLocal(now, each, r, own.costGiven(r))
 		}
 	}
 	return m
 }
 
-// refundLocal settles res at r's final cost, if that refunds tokens. It requires the shard lock.
-func (x *refundExchange) refundLocal(now bucket.Instant, res *reservation, r *Reserved) {
-	if !res.perKey.returnable.has(res) || res.cost <= r.Charged {
+// isSupersededBy reports whether r is open, although the copy that has other has ended it.
+func (r *Reserved) isSupersededBy(other *Reserved) bool {
+	return !r.Settled && !r.Canceled && (other.Round > r.Round || other.Round == r.Round && (other.Settled || other.Canceled))
+}
+
+// costGiven returns the tokens that r's copy should owe for r, which other supersedes. The cost of a
+// later round counts too, because r may be the same call, admitted by a copy that missed the first try.
+func (r *Reserved) costGiven(other *Reserved) int64 {
+	cost := other.Cost
+	if other.Settled {
+		cost = other.Charged
+	}
+	if other.Round > r.Round {
+		cost += max(r.Cost-other.EarlierRefund, 0)
+	}
+	return cost
+}
+
+// refundLocal settles res at cost, if that refunds tokens. r is the incoming reservation that
+// supersedes it. It requires the shard lock.
+func (x *refundExchange) refundLocal(now bucket.Instant, res *reservation, r *Reserved, cost int64) {
+	if !res.perKey.returnable.has(res) || res.cost <= cost {
 		return
 	}
 	s, st := x.store, &State{Key: res.perKey.key.key, Limit: x.store.plans.at(res.plan).Limit()}
-	units := s.refundUnused(now, x.part, res, &bucket.Settlement{Key: st.Key, ID: r.ID, Cost: r.Charged})
-	if units > 0 && x.theirs != x.ours && hasAccount(st) {
-		key := shareKey(accountOf(st), shareID{branch: x.theirs, isNegative: true})
-		if s.table.find(x.part, key) != nil || s.capacity.makeRoomFor(key) { // a share always fits
-			s.addDebt(now, x.part, key, res.plan, units)
+	units := s.refundUnused(now, x.part, res, &bucket.Settlement{Key: st.Key, ID: r.ID, Cost: cost})
+	if branch := cmp.Or(r.SettledOn, x.theirs); x.theirs != 0 && branch != x.ours {
+		res.settledOn.Store(branch)
+		if units > 0 && hasAccount(st) {
+			key := shareKey(accountOf(st), shareID{branch: branch, isNegative: true})
+			if s.table.find(x.part, key) != nil || s.capacity.makeRoomFor(key) { // a share always fits
+				s.addDebt(now, x.part, key, res.plan, units)
+			}
 		}
 	}
-	s.reservations.end(now+bucket.Instant(min(r.Left, bucket.MaxReserve)), s.table.shardIndex(x.part), res, settled, r.Charged)
+	s.reservations.end(now+bucket.Instant(min(r.Left, bucket.MaxReserve)), s.table.shardIndex(x.part), res, settled, cost)
 }
 
 // refundIncoming applies refunds to st, a bucket of the incoming copy, as Store.refundUnused would.
@@ -162,22 +215,31 @@ func lowerShare(record *State, units int64) int64 {
 	return units
 }
 
-// markImported attributes the incoming copy's settlements to its branch. Call it after importing
-// them.
-func (x *refundExchange) markImported(reserved []Reserved) {
-	if x.theirs == x.ours {
-		return
+// importReserved imports the reservations that run has returned, after their buckets.
+func (x *refundExchange) importReserved(reserved []Reserved) error {
+	if !x.isSum {
+		defer x.detachCanceled() // only a merge by the larger debt shows how much of a rollback is missing
+		return x.store.ImportReserved(x.now, x.part, reserved)
 	}
+	reserved = slices.Clone(reserved)
+	for i := range reserved {
+		if r := &reserved[i]; r.Settled && x.theirs != x.ours {
+			r.SettledOn = cmp.Or(r.SettledOn, x.theirs)
+		}
+	}
+	return x.store.ImportReserved(x.now, x.part, reserved)
+}
+
+// detachCanceled keeps the charges of x.canceled refundable without their reservations. As for any
+// charge that one copy has, the refund stops at the other copy's debt: see merging.go.
+func (x *refundExchange) detachCanceled() {
 	sh := x.store.table.shardOf(x.part)
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
-	for i := range reserved {
-		r := &reserved[i]
-		if !r.Settled {
-			continue
-		}
-		if res := x.store.reservations.find(x.now, x.part, r.Key, r.ID); res != nil && res.round == r.Round {
-			res.settledOn = cmp.Or(res.settledOn, x.theirs)
+	for i := range x.canceled {
+		r := &x.canceled[i]
+		if c := x.store.refunds.findNamed(x.part, r.Key, chargeName(r.ID)); c != nil && c.round == r.Round {
+			c.isDetached = true
 		}
 	}
 }
@@ -189,7 +251,7 @@ func (rs *reservations) markSettledOn(part int, branch uint64) {
 	defer sh.mu.Unlock()
 	for _, e := range rs.ofPartition(part).entries {
 		if e.res != nil && e.res.state == settled {
-			e.res.settledOn = cmp.Or(e.res.settledOn, branch)
+			e.res.settledOn.CompareAndSwap(0, branch)
 		}
 	}
 }

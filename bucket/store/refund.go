@@ -90,7 +90,8 @@ func (s *Store) releaseHold(now bucket.Instant, c *charge, by Attempt) {
 }
 
 func (s *Store) refundCharge(now bucket.Instant, c *charge) {
-	if c.round != 0 && !s.cancelReservation(now, c) {
+	hasReservation := c.round != 0 && !c.isDetached
+	if hasReservation && !s.cancelReservation(now, c) {
 		return // the reservation was settled, or has expired
 	}
 	i, r := s.table.shardIndex(c.part), s.table.find(c.part, c.perKey.key.key)
@@ -118,7 +119,7 @@ func (s *Store) refundCharge(now bucket.Instant, c *charge) {
 		return
 	}
 	s.refunds.recordRefund(i, r, slack, c.refundedUnits, c.inOneCopy)
-	if l := s.extras.returnableOf(i, r); l != nil && (c.round == 0 || c.plan.Refills()) { // see cancelReservation
+	if l := s.extras.returnableOf(i, r); l != nil && (!hasReservation || c.plan.Refills()) { // see cancelReservation
 		l.noteRefund(slack, c.refundedUnits)
 	}
 	s.extras.refresh(now, i, r)

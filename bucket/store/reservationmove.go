@@ -18,6 +18,7 @@ func (res *reservation) export(now bucket.Instant, p *bucket.Plan) Reserved {
 	return Reserved{
 		Key: res.perKey.key.key, ID: res.id, Limit: p.Limit(), Cost: res.cost, Round: res.round, Left: res.expiry().Sub(now),
 		Charged: res.charged, Settled: res.state == settled, Canceled: res.state == undone && !res.hasLapsed,
+		SettledOn: res.settledOn.Load(), EarlierRefund: res.earlierRefund,
 	}
 }
 
@@ -53,9 +54,11 @@ func (rs *reservations) importOne(now bucket.Instant, part int, plan planNumber,
 	rs.ensureShard(i)
 	res := &reservation{plan: plan, round: r.Round, cost: r.Cost, take: steps.TakeID(r.Step), until: now + bucket.Instant(min(r.Left, bucket.MaxReserve))}
 	res.followsSettled = r.Round > 1 // stores do not exchange how earlier rounds ended
+	res.earlierRefund = r.EarlierRefund
 	switch {
 	case r.Settled:
 		res.state, res.charged = settled, r.Charged
+		res.settledOn.Store(r.SettledOn)
 	case r.Canceled:
 		res.state = undone
 	case r.Left <= 0 && rs.plans.at(plan).HasSlots():
@@ -87,6 +90,7 @@ func (rs *reservations) merge(now bucket.Instant, part int, r incomingReservatio
 	case old.hasEnded() || res.round < old.round:
 		return
 	case res.hasEnded():
+		old.settledOn.Store(res.settledOn.Load())
 		rs.end(res.until, i, old, res.state, res.charged)
 		return
 	case res.state == old.state:

@@ -48,9 +48,10 @@ type reservation struct {
 	// refunds these units first, as if they had never been consumed.
 	waived int64
 
-	// settledOn is the branch (the history of a diverged copy: see Store.Branch) of its settlement,
-	// or a later one; 0 for the present one. See mergerefunds.go.
-	settledOn uint64
+	// These are the fields of Reserved for a merge: see mergerefunds.go. A Captured reads settledOn
+	// without a lock, while Store.Branch may replace 0 by the branch that it stands for.
+	settledOn     atomic.Uint64
+	earlierRefund int64
 
 	// endedUnder is an ended reservation's plan. Once it is set, a Captured may call export without a lock.
 	endedUnder *bucket.Plan
@@ -243,6 +244,9 @@ func (rs *reservations) add(now bucket.Instant, part int, number planNumber, r *
 		plan: number, round: rs.extras.refunds.lastRound(part, r) + 1, cost: r.Cost, until: now + bucket.Instant(r.Reserve),
 		ephemeral: r.Durability == bucket.Ephemeral, notSync: r.Durability != bucket.Sync,
 	}
+	if old := rs.find(now, part, r.Key, r.ID); old != nil && res.round <= old.round+1 { // no round is missing
+		res.earlierRefund = old.leastRefund()
+	}
 	rs.put(i, reservationKey{shardKey{rs.table.numberOf(part), r.Key}, r.ID}, res)
 	res.perKey.isSync = needsConfirmation(r)
 	if !rs.plans.at(number).HasSlots() {
@@ -252,6 +256,18 @@ func (rs *reservations) add(now bucket.Instant, part int, number planNumber, r *
 	}
 	rs.queueChange(i, res)
 	return res.round
+}
+
+// leastRefund returns the tokens that res and each earlier round of its ID have refunded at least.
+func (res *reservation) leastRefund() int64 {
+	if !res.hasEnded() || res.endedUnder.HasSlots() {
+		return 0
+	}
+	refund := max(res.cost-res.charged, 0)
+	if res.round > 1 {
+		refund = min(refund, res.earlierRefund)
+	}
+	return refund
 }
 
 // put stores res, replacing an ended or expired predecessor. The caller has made room.

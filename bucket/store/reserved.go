@@ -38,6 +38,13 @@ type Reserved struct {
 
 	// Step names the reservation's take in State.Steps. It is 0 unless Limit is a sliding window.
 	Step uint64
+
+	// SettledOn is the branch (see Store.Branch) on which it was settled, or a later one. 0 means
+	// the current branch of its copy.
+	SettledOn uint64
+
+	// EarlierRefund is a number of tokens that each earlier round has refunded at least, or 0.
+	EarlierRefund int64
 }
 
 // ExportReserved returns the reservations of partition part, the oldest first, including those that

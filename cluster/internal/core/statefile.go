@@ -161,8 +161,9 @@ const (
 )
 
 func (l *limitTable) appendReservation(b []byte, r *store.Reserved) []byte {
-	if r.Step != 0 {
-		b = binary.AppendUvarint(appendExtendedText(b, r.Key), r.Step)
+	step, maxRefund := packReserved(r)
+	if step != 0 {
+		b = binary.AppendUvarint(appendExtendedText(b, r.Key), step)
 	} else {
 		b = appendText(b, r.Key)
 	}
@@ -171,7 +172,7 @@ func (l *limitTable) appendReservation(b []byte, r *store.Reserved) []byte {
 	b = binary.AppendVarint(b, r.Cost)
 	b = binary.AppendUvarint(b, r.Round)
 	b = binary.AppendVarint(b, int64(r.Left))
-	b = binary.AppendVarint(b, r.MaxRefund)
+	b = binary.AppendVarint(b, maxRefund)
 	b = binary.AppendVarint(b, r.Debt)
 	b = binary.AppendVarint(b, r.Charged)
 	ended := byte(0)
@@ -199,6 +200,7 @@ func (r *reader) reserved(b *store.Reserved) {
 		r.fail("a reservation has the unknown end %d", ended)
 	}
 	b.Settled, b.Canceled = ended&isSettled != 0, ended&isUndone != 0
+	unpackReserved(b)
 }
 
 func appendRequestID(b []byte, r *store.ChargedID) []byte {

@@ -24,7 +24,7 @@ func historyMessage() *Message {
 		}},
 		Reserved: []store.Reserved{{
 			Key: key, ID: "id", Limit: l, Cost: l.Burst, Round: math.MaxUint64, Left: time.Hour,
-			MaxRefund: l.Burst, Debt: l.Burst, Charged: l.Burst, Step: math.MaxUint64,
+			MaxRefund: l.Burst, Debt: l.Burst, Charged: l.Burst, Step: math.MaxUint64, EarlierRefund: l.Burst,
 		}},
 	}}}
 }

@@ -73,6 +73,21 @@ func unpackState(s *store.State) {
 	}
 }
 
+// packReserved stores a settlement's SettledOn in Step and its EarlierRefund as a negative MaxRefund,
+// which readers ignore once a reservation has ended. Other reservations omit EarlierRefund.
+func packReserved(r *store.Reserved) (step uint64, maxRefund int64) {
+	if !r.Settled || r.Limit.Window == bucket.Sliding { // a sliding window needs neither
+		return r.Step, r.MaxRefund
+	}
+	return r.SettledOn, -r.EarlierRefund
+}
+
+func unpackReserved(r *store.Reserved) {
+	if r.Settled && r.Limit.Window != bucket.Sliding {
+		r.SettledOn, r.EarlierRefund, r.Step, r.MaxRefund = r.Step, max(-r.MaxRefund, 0), 0, 0
+	}
+}
+
 // packAllowed stores Refunded as a denial, since only allowed requests are remembered.
 func packAllowed(r *store.ChargedID) bool { return r.Decision.Allowed && !r.Refunded }
 

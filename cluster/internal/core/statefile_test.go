@@ -32,6 +32,9 @@ func TestEveryFieldSurvivesInStateFiles(t *testing.T) {
 			for _, s := range []*store.State{&pl.States[0], &pl.Changes[0].State} {
 				s.Lent, s.Limit.Window = 0, bucket.None
 			}
+			pl.Reserved[0].Limit.Window = bucket.None
+		} else {
+			pl.Reserved[0].Settled = false
 		}
 		got, err := readRecord(m.AppendRecord(nil))
 		if err != nil {

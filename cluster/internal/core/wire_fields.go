@@ -248,5 +248,7 @@ func (c *codec) reservation(r *store.Reserved) {
 	flagField(c, 11, &r.Settled)
 	flagField(c, 12, &r.Canceled)
 	uintField(c, 13, &r.Step, math.MaxUint64)
+	uintField(c, 14, &r.SettledOn, math.MaxUint64)
+	intField(c, 15, &r.EarlierRefund)
 	c.end()
 }

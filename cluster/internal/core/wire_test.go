@@ -60,13 +60,18 @@ func drawState(t *rapid.T) store.State {
 }
 
 func drawReserved(t *rapid.T) store.Reserved {
-	return store.Reserved{
+	r := store.Reserved{
 		Key: drawText(bucket.MaxKey).Draw(t, "key"), ID: drawText(bucket.MaxID).Draw(t, "id"), Limit: drawState(t).Limit,
 		Cost: rapid.Int64().Draw(t, "cost"), Round: rapid.Uint64().Draw(t, "round"), Left: time.Duration(rapid.Int64().Draw(t, "left")),
 		MaxRefund: rapid.Int64().Draw(t, "least"), Debt: rapid.Int64().Draw(t, "debt"),
 		Charged: rapid.Int64().Draw(t, "charged"), Settled: rapid.Bool().Draw(t, "settled"),
 		Canceled: rapid.Bool().Draw(t, "undone"), Step: rapid.Uint64().Draw(t, "step"),
 	}
+	if r.Settled && r.Limit.Window != bucket.Sliding {
+		r.Step, r.MaxRefund = 0, 0
+		r.SettledOn, r.EarlierRefund = rapid.Uint64().Draw(t, "settled on"), rapid.Int64Min(0).Draw(t, "earlier refund")
+	}
+	return r
 }
 
 func drawParcel(t *rapid.T) Parcel {
