@@ -13,6 +13,7 @@ import (
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/internal/testkit/testtier"
+	"github.com/noriahq/noria/ring"
 )
 
 // A host failover keeps its bound however long gossip takes. Here gossip never drops the holder,
@@ -112,4 +113,28 @@ func TestGatewaysFollowTheQuorum(t *testing.T) {
 			})
 		})
 	}
+}
+
+// Zones a and b are cut from each other, and only the holder in zone c reaches both.
+func TestHoldersThatRelayReachesStayInView(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, b := []string{"a1", "a2", "a3", "ga1", "ga2"}, []string{"b1", "b2", "gb1"}
+		c := clustertest.StartWith(t, withGateways(clustertest.Setup{}), slices.Concat([]string{"c1"}, a, b)...)
+		time.Sleep(3 * time.Second)
+		for _, from := range a {
+			for _, to := range b {
+				c.BreakLink(from, to, clustertest.Drop)
+			}
+		}
+		for began := time.Now(); time.Since(began) < 6*time.Second; time.Sleep(50 * time.Millisecond) {
+			for _, name := range c.Names() {
+				view := c.Node(name).Status().Members
+				for _, holder := range []ring.Member{"a1", "a2", "a3", "b1", "b2", "c1"} {
+					if !slices.ContainsFunc(view, func(m cluster.MemberStatus) bool { return m.ID == holder }) {
+						t.Fatalf("%s dropped %s after %v", name, holder, time.Since(began))
+					}
+				}
+			}
+		}
+	})
 }

@@ -132,11 +132,17 @@ const maxInflight = 16
 // response counts. Gateways have no contact with each other. A holder that has announced its exit
 // counts as unresponsive, so that it leaves the view with gossip even if it still responds.
 func (n *Core) IsResponsive(now bucket.Instant, id ring.Member) bool {
+	return ResponsiveFor(n, now, id) > 0
+}
+
+// ResponsiveFor returns how long id stays responsive without further contact. It is negative once
+// that time has passed. It requires exclusive access to n.
+func ResponsiveFor(n *Core, now bucket.Instant, id ring.Member) time.Duration {
 	var at bucket.Instant
 	interval := n.GatewayHeartbeat
 	switch m := n.members[id]; {
 	case m != nil && n.agreement.IsStopping(id):
-		return false
+		at = quorum.Never
 	case m != nil && m.hasContact && n.Gateway:
 		at = m.heardAt
 	case m != nil && m.hasContact:
@@ -144,7 +150,7 @@ func (n *Core) IsResponsive(now bucket.Instant, id ring.Member) bool {
 	default:
 		_, at, _ = n.roster.Gateway(id)
 	}
-	return now.Sub(at) < interval+n.roster.Fences().TimeoutOf(id)
+	return interval + n.roster.Fences().TimeoutOf(id) - now.Sub(at)
 }
 
 // expireContacts keeps the members that are already silent from counting as responsive again,

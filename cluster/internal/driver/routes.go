@@ -146,9 +146,9 @@ func (d *Driver) IsHolder(p ring.Partition) bool {
 	return holder == d.core.Self
 }
 
-// IsResponsive reports whether id's heartbeats or other messages still arrive.
-func (d *Driver) IsResponsive(id ring.Member) bool {
-	return Read(d, func(c *core.Core) bool { return c.IsResponsive(d.now(), id) })
+// ResponsiveFor returns how long id counts as responsive without further contact: see core.ResponsiveFor.
+func (d *Driver) ResponsiveFor(id ring.Member) time.Duration {
+	return Read(d, func(c *core.Core) time.Duration { return core.ResponsiveFor(c, d.now(), id) })
 }
 
 // Divergent returns the hash of the core's view, and the holders that are not known to share it.

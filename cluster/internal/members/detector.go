@@ -1,13 +1,12 @@
 // Package members implements joining and failure detection.
 //
 // A Joiner joins the seeds, and looks for missing members. A Detector corrects gossip's member list
-// with five signals:
+// with four signals:
 //
-//	exits.go     the peer port refuses connections, and probes fail   the member has exited
-//	dns.go       DNS has stopped listing it, and probes fail          the member has exited
-//	grace.go     gossip has dropped it, but heartbeats arrive         it stays in the view
-//	silences.go  gossip lists it, but heartbeats and probes fail      it leaves the view
-//	links.go     it is alive, but the direct link is broken           relay requests, and report the link
+//	exits.go  the peer port refuses connections, and probes fail  the member has exited
+//	dns.go    DNS has stopped listing it, and probes fail         the member has exited
+//	grace.go  gossip has dropped it, but heartbeats arrive        it stays in the view
+//	links.go  gossip lists it, but the direct link is broken      relay requests; without any route, it leaves the view
 //
 // The first two also apply to members that gossip has dropped, for as long as they are absent:
 // missing, but still counted by the core. Package core decides what the signals mean for the quorum.
@@ -17,7 +16,6 @@ import (
 	"context"
 	"errors"
 	"log/slog"
-	"maps"
 	"slices"
 	"sync"
 	"syscall"
@@ -37,8 +35,8 @@ type Handshaker interface {
 
 // Core is what a Detector reads from the node's core. Its methods are safe for concurrent use.
 type Core interface {
-	IsResponsive(id ring.Member) bool // see core.Core.IsResponsive
-	Absent() []core.Incarnation       // see core.Core.Absent
+	ResponsiveFor(id ring.Member) time.Duration // see core.ResponsiveFor
+	Absent() []core.Incarnation                 // see core.Core.Absent
 }
 
 // A Prober is the part of *gossip.Gossip that a Detector uses.
@@ -71,7 +69,6 @@ type Detector struct {
 	links    links
 	listings listings
 	grace    gracePeriods
-	silences silences
 	departed departures
 }
 
@@ -79,22 +76,18 @@ type Detector struct {
 func NewDetector(c DetectorConfig) *Detector {
 	d := &Detector{config: c, changed: make(chan struct{}, 1)}
 	relayer, _ := c.Transport.(protocol.Relayer)
-	d.probes = probes{self: c.Self, handshaker: c.Transport, relayer: relayer, isFailing: d.links.isFailing}
+	d.probes = probes{self: c.Self, handshaker: c.Transport, relayer: relayer, isFailing: d.links.isFailing, searches: make(chan struct{}, maxSearches)}
 	d.exits = exits{
 		probes: &d.probes, tasks: &d.tasks, changed: d.changed, relayOf: d.departed.relayOf,
 		examined: Incarnations{}, exited: Incarnations{}, dropped: map[core.Incarnation]time.Time{},
 	}
 	d.links = links{
-		probes: &d.probes, tasks: &d.tasks, changed: d.changed, isSlow: c.IsSlow, log: c.Log, byIncarnation: map[core.Incarnation]*link{},
-		onAlive: func(m *gossip.Member) {
-			d.exits.withdraw(m)
-			d.silences.onResponse(m)
-		},
+		probes: &d.probes, tasks: &d.tasks, core: c.Core, changed: d.changed, onAlive: d.exits.withdraw, isSlow: c.IsSlow, log: c.Log,
+		byIncarnation: map[core.Incarnation]*link{},
 	}
 	d.listings = listings{probes: &d.probes, byIncarnation: map[core.Incarnation]*listing{}}
 	d.departed = departures{probes: &d.probes, links: &d.links, byIncarnation: map[core.Incarnation]*departure{}}
-	d.grace = gracePeriods{core: c.Core, changed: d.changed}
-	d.silences = silences{probes: &d.probes, links: &d.links, tasks: &d.tasks, core: c.Core, changed: d.changed, byIncarnation: map[core.Incarnation]*silence{}}
+	d.grace = gracePeriods{links: &d.links, changed: d.changed}
 	return d
 }
 
@@ -142,7 +135,6 @@ func (d *Detector) Changed() <-chan struct{} { return d.changed }
 
 // OnError records a failed request to m.
 func (d *Detector) OnError(m *gossip.Member, err error) {
-	d.silences.onError(m)
 	switch {
 	case errors.Is(err, syscall.ECONNREFUSED), errors.Is(err, protocol.ErrPeerLost):
 		d.exits.suspect(m)
@@ -172,10 +164,7 @@ func (d *Detector) ProbeGateways() {
 }
 
 // OnResponse records m's first response after an error.
-func (d *Detector) OnResponse(m *gossip.Member) {
-	d.links.onResponse(m)
-	d.silences.onResponse(m)
-}
+func (d *Detector) OnResponse(m *gossip.Member) { d.links.onResponse(m) }
 
 // OnConnect gives a new Peer of m the route that is known to work.
 func (d *Detector) OnConnect(m *gossip.Member) {
@@ -200,9 +189,8 @@ func (d *Detector) Assess(gossiped, inView []gossip.Member, steppedDown ring.Mem
 	if d.config.Find != nil {
 		d.listings.track(members, time.Now())
 	}
-	a := Assessment{Members: members, Exited: d.exits.collect(time.Now()), Excluded: d.links.exclude(steppedDown)}
-	maps.Copy(a.Excluded, a.Exited)
-	d.silences.addTo(a.Excluded)
+	exited := d.exits.collect(time.Now())
+	a := Assessment{Members: members, Exited: exited, Excluded: d.links.exclude(exited, steppedDown)}
 	d.departed.remove(a.Exited)
 	if slices.ContainsFunc(members, func(m gossip.Member) bool { return a.Exited.Has(&m) && !m.Draining && !m.Gateway }) {
 		for _, m := range d.departed.leavers(time.Now()) { // a holder has crashed, so a failover is waiting

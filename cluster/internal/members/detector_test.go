@@ -65,7 +65,9 @@ type fixtureState struct {
 	route           protocol.Endpoint
 	probes, queries int
 	isHeard, isSlow bool
+	heardUntil      time.Time // when b stops being responsive, unless isHeard
 	isRelaySilent   bool
+	lost            []gossip.Member // other unresponsive holders
 	absent          []core.Incarnation
 	findable, met   []gossip.Member // unknown to the Detector, before and after Rejoin
 	listed          []string
@@ -121,9 +123,15 @@ func (w *fixture) hasExited() bool            { return w.Assess(w.members, nil, 
 
 func (w *fixture) withoutB() []gossip.Member { return slices.Delete(slices.Clone(w.members), 1, 2) }
 
-func (w *fixture) IsResponsive(id ring.Member) bool {
-	s := w.snapshot()
-	return s.isHeard || id != "b" && !s.isRelaySilent || id == "a" || id == "g"
+func (w *fixture) ResponsiveFor(id ring.Member) time.Duration {
+	switch s := w.snapshot(); {
+	case slices.ContainsFunc(s.lost, func(m gossip.Member) bool { return m.ID == id }):
+	case s.isHeard || id != "b" && !s.isRelaySilent || id == "a" || id == "g":
+		return timing.Fence
+	case id == "b":
+		return time.Until(s.heardUntil)
+	}
+	return -time.Hour
 }
 
 func (w *fixture) Route(_ ring.Member, via protocol.Endpoint) {
@@ -136,7 +144,11 @@ func (w *fixture) Handshake(ctx context.Context, _ string) (protocol.Hello, erro
 
 func (w *fixture) Probe(ctx context.Context, _, via protocol.Endpoint) (protocol.Hello, error) {
 	s := w.with(func(s *fixtureState) { s.probes++ })
-	return protocol.Hello{ID: "b", Boot: 1}, map[ring.Member]port{"": s.direct, "c": s.relayed}[via.ID](ctx)
+	p := map[ring.Member]port{"": s.direct, "c": s.relayed}[via.ID]
+	if p == nil { // see addHolders
+		p = drops
+	}
+	return protocol.Hello{ID: "b", Boot: 1}, p(ctx)
 }
 
 type gossipPort struct{ w *fixture }

@@ -169,7 +169,7 @@ func (e *exits) isAlive(ctx context.Context, m *gossip.Member, useRelay bool) bo
 	var indirect sync.WaitGroup
 	isRelayed := false
 	if useRelay {
-		crash.Go(ctx, &indirect, func() { _, isRelayed = e.probes.findRelay(ctx, m) })
+		crash.Go(ctx, &indirect, func() { _, isRelayed = e.probes.findRelay(ctx, m, false) })
 	}
 	soon, stop := context.WithTimeout(ctx, timing.ExitProbeWait)
 	defer stop()

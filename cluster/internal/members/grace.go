@@ -20,7 +20,7 @@ const graceCheckInterval = 100 * time.Millisecond
 // gracePeriods tracks the members that gossip has dropped, but that stay in the view. Only
 // Detector.Assess uses it.
 type gracePeriods struct {
-	core    Core
+	links   *links
 	changed chan<- struct{}
 	since   map[core.Incarnation]time.Time // when gossip dropped each
 	timer   *time.Timer                    // triggers the next check; may be nil
@@ -42,7 +42,7 @@ func (r *gracePeriods) extend(gossiped, inView []gossip.Member, now time.Time) [
 		dropped := &inView[was]
 		since := cmp.Or(before[incarnationOf(dropped)], now)
 		isLeavingGateway := dropped.Draining && dropped.Gateway
-		if !isLeavingGateway && now.Sub(since) < timing.MaxGracePeriod && r.core.IsResponsive(dropped.ID) {
+		if !isLeavingGateway && now.Sub(since) < timing.MaxGracePeriod && r.links.isHeard(dropped) {
 			r.since[incarnationOf(dropped)], all = since, append(all, *dropped)
 		}
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -23,6 +24,13 @@ const (
 	// is cheaper, so if only an indirect probe succeeds, the cause is not a stall or overload.
 	directLead  = 300 * time.Millisecond
 	directGrace = 100 * time.Millisecond
+
+	// minRelayWait is the least time that relays get before a silent holder is excluded.
+	minRelayWait = 400 * time.Millisecond
+
+	// A probe that ends more than maxProbeLateness after its timeout means that this node was stalled
+	// or short of CPU, and may have missed the response.
+	maxProbeLateness = 50 * time.Millisecond
 
 	// Probe intervals for a suspect link, a broken one, and a silent member.
 	suspectInterval = 500 * time.Millisecond
@@ -47,9 +55,26 @@ const (
 	foundNothing                     // the member may be dead, stalled, overloaded or partitioned away
 )
 
-// A link is the route to a member whose requests have failed.
+// A link is the state of a member whose requests have failed recently.
 type link struct {
-	hasResponded    bool // since the first error
+	route
+
+	isPending   bool      // it has not responded since the last failure
+	isSilent    bool      // no route reaches it, so it is left out of the view; only while isPending
+	failedAt    time.Time // when the current series of failures began
+	respondedAt time.Time // its last response after a failure, or zero
+
+	// A frozen process and an overloaded one both accept connections without responding. Only one that
+	// responded promptly until it fell silent counts as frozen.
+	mayBeBusy bool
+}
+
+func (k link) isSilentSince(was link) bool {
+	return k.isPending && k.respondedAt.Equal(was.respondedAt)
+}
+
+// A route is what probes have found since the direct link last worked.
+type route struct {
 	hasDisconnected bool // an error other than a timeout; responses on other streams do not clear it
 
 	via        protocol.Endpoint // the relay in use; zero for none
@@ -58,18 +83,18 @@ type link struct {
 	rounds     int       // consecutive rounds with the last result
 	since      time.Time // since when all rounds have found the member alive; zero if the last one has not
 	isBroken   bool
-	isExcluded bool // the member is left out of the view
+	isExcluded bool // the member has stepped down, and is left out of the view
 }
 
 // record adds a round that lasted from began until now. via belongs to foundRelay.
-func (k *link) record(f probeResult, via protocol.Endpoint, began, now time.Time) {
+func (k *route) record(f probeResult, via protocol.Endpoint, began, now time.Time) {
 	if f != k.last {
 		k.last, k.rounds = f, 0
 	}
 	k.rounds++
 	switch f {
 	case foundDirect:
-		*k = link{}
+		*k = route{}
 		return
 	case foundNothing:
 		k.since, k.isBroken = time.Time{}, k.isBroken && k.rounds < minRounds
@@ -90,12 +115,18 @@ func (k *link) record(f probeResult, via protocol.Endpoint, began, now time.Time
 	}
 }
 
-func (k *link) isIsolated() bool { return k.last == foundIsolated && k.rounds >= minRounds }
+func (k *route) isIsolated() bool { return k.last == foundIsolated && k.rounds >= minRounds }
 
 // links monitors failed links until they recover. Healthy ones cost nothing.
+//
+// It also excludes a holder from the view once no route has reached it for timing.MaxSilence. Gossip
+// alone has no such bound: it probes in random order, and a node that has just joined may miss the
+// report of a death. Silence is no evidence of an exit, so the core still counts the holder and waits
+// for its fence.
 type links struct {
 	probes  *probes
 	tasks   *tasks
+	core    Core
 	changed chan<- struct{}
 	onAlive func(*gossip.Member)
 	isSlow  func(ring.Member) bool
@@ -110,16 +141,26 @@ func (l *links) suspect(m *gossip.Member, hasDisconnected bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	switch k := l.byIncarnation[inc]; {
+	case l.probes.byIncarnation(inc) == nil:
 	case k != nil:
-		k.hasDisconnected = k.hasDisconnected || hasDisconnected
+		if !k.isPending && !k.hasDisconnected {
+			k.failedAt = time.Now()
+		}
+		k.isPending, k.hasDisconnected = true, k.hasDisconnected || hasDisconnected
 	case l.probes.relayer == nil, m.Gateway && len(l.byIncarnation) >= maxLinks:
 	case l.tasks.start(func(ctx context.Context) { l.monitor(ctx, inc) }):
-		l.byIncarnation[inc] = &link{hasDisconnected: hasDisconnected}
+		l.byIncarnation[inc] = &link{route: route{hasDisconnected: hasDisconnected}, isPending: true, failedAt: time.Now()}
 	}
 }
 
+// onResponse records a response of m on any route, which ends its silence.
 func (l *links) onResponse(m *gossip.Member) {
-	l.update(incarnationOf(m), func(k *link) { k.hasResponded = true })
+	was, _ := l.update(incarnationOf(m), func(k *link) {
+		k.isPending, k.isSilent, k.mayBeBusy, k.respondedAt = false, false, true, time.Now()
+	})
+	if was.isSilent {
+		wait.Signal(l.changed)
+	}
 }
 
 // update changes a monitored link, and returns its old and new states.
@@ -143,47 +184,136 @@ func (l *links) state(inc core.Incarnation) link {
 func (l *links) relayOf(m *gossip.Member) protocol.Endpoint { return l.state(incarnationOf(m)).via }
 
 func (l *links) isFailing(m *gossip.Member) bool {
-	return l.state(incarnationOf(m)).last != foundDirect
+	k := l.state(incarnationOf(m))
+	return k.isPending || k.last != foundDirect
 }
 
-// monitor probes inc until the direct link works, or inc stops being a member.
+// isHeard reports whether m's heartbeats arrive, or a relay has just been found that they have yet to use.
+func (l *links) isHeard(m *gossip.Member) bool {
+	k := l.state(incarnationOf(m))
+	return l.core.ResponsiveFor(m.ID) > 0 || k.last == foundRelay && !k.isBroken && time.Since(k.respondedAt) < timing.Fence
+}
+
+// monitor probes inc whenever its direct link fails, until its requests have stopped failing, or it
+// stops being a member.
 func (l *links) monitor(ctx context.Context, inc core.Incarnation) {
 	defer l.remove(inc)
-	k, needsProbe := l.awaitSilence(ctx, inc)
-	if !needsProbe {
-		return
+	if l.core.ResponsiveFor(inc.ID) <= 0 {
+		l.update(inc, func(k *link) { k.mayBeBusy = true })
 	}
-	for m := l.probes.byIncarnation(inc); m != nil && ctx.Err() == nil; m = l.probes.byIncarnation(inc) {
-		began := time.Now()
-		f, via, cause := l.probeRound(ctx, m, k.via)
-		if ctx.Err() != nil || l.probes.byIncarnation(inc) == nil {
+	for ctx.Err() == nil && (l.state(inc).rounds > 0 || l.awaitSilence(ctx, inc)) {
+		m := l.probes.byIncarnation(inc)
+		if m == nil {
 			return
 		}
-		var was link
-		was, k = l.update(inc, func(k *link) { k.record(f, via, began, time.Now()) })
-		l.apply(m, was, k, cause)
-		clock.Pause(ctx, l.interval(m, k)-time.Since(began))
-		if f == foundDirect {
-			return
-		}
+		l.runRound(ctx, m)
 	}
 }
 
-// awaitSilence returns false if the member responds before a probe is due. Busy members are not
-// probed: up to three handshakes from every node could cost them their quorum.
-func (l *links) awaitSilence(ctx context.Context, inc core.Incarnation) (k link, needsProbe bool) {
-	for delay := timing.LinkDelay; clock.Pause(ctx, delay); delay = suspectPause {
-		k = l.state(inc)
+// awaitSilence waits until a probe is due. It returns false once no request has failed for
+// timing.MaxSilence. Busy members are not probed: handshakes from every node could cost them their
+// quorum.
+func (l *links) awaitSilence(ctx context.Context, inc core.Incarnation) bool {
+	for delay := timing.LinkDelay; clock.Pause(ctx, delay) && l.probes.byIncarnation(inc) != nil; {
+		k := l.state(inc)
+		delay = timing.LinkDelay - time.Since(k.failedAt)
 		switch {
-		case k.hasDisconnected:
-			return k, true
-		case k.hasResponded:
-			return k, false
-		case !l.isSlow(inc.ID):
-			return k, true
+		case !k.isPending && !k.hasDisconnected:
+			delay = min(timing.LinkDelay, timing.MaxSilence-time.Since(k.respondedAt))
+			if delay <= 0 {
+				return false
+			}
+		case delay > 0:
+		case k.hasDisconnected || !l.isSlow(inc.ID):
+			return true
+		default:
+			delay = suspectPause
 		}
 	}
-	return k, false
+	return false
+}
+
+// runRound probes m, acts on the result, and waits for the next round.
+func (l *links) runRound(ctx context.Context, m *gossip.Member) {
+	inc, silence := incarnationOf(m), l.untilExclusion(m)
+	k, began := l.state(inc), time.Now()
+	isWatched := silence <= timing.MaxSilence && l.mayExclude(m, k) // the round then lasts until the verdict
+	var watching sync.WaitGroup
+	watch, stop := context.WithCancel(ctx)
+	defer stop()
+	if isWatched {
+		deadline := began.Add(max(silence, l.silenceAfterFence(), directLead+minRelayWait))
+		crash.Go(ctx, &watching, func() { l.watch(watch, m, k, deadline) })
+	}
+	f, via, cause := l.probeRound(ctx, m, func() bool { return isWatched && l.state(inc).isSilentSince(k) })
+	if f != foundNothing {
+		stop()
+	}
+	watching.Wait()
+	if ctx.Err() != nil || l.probes.byIncarnation(inc) == nil {
+		return
+	}
+	was, k := l.update(inc, func(k *link) { k.record(f, via, began, time.Now()) })
+	l.apply(m, was, k, cause)
+	pause := l.interval(m, k) - time.Since(began)
+	if !isWatched && f == foundNothing && l.mayExclude(m, k) { // the round that excludes it must begin in time
+		pause = min(pause, l.untilExclusion(m)-HandshakeWait)
+	}
+	clock.Pause(ctx, pause)
+}
+
+// watch probes m's gossip port, and excludes m unless it responds on some route by deadline. was is
+// its link before the round. If m may be busy, an accepted connection counts as a response.
+func (l *links) watch(ctx context.Context, m *gossip.Member, was link, deadline time.Time) {
+	var connecting sync.WaitGroup
+	defer connecting.Wait()
+	ctx, cancel := context.WithDeadline(ctx, deadline)
+	defer cancel()
+	onResponse := func() {
+		l.onResponse(m)
+		cancel()
+	}
+	if was.mayBeBusy {
+		crash.Go(ctx, &connecting, func() { l.probes.keepsConnection(ctx, m, onResponse) })
+	}
+	for pause := l.probes.scale(suspectPause); ctx.Err() == nil; {
+		began := time.Now()
+		if l.probes.gossip.Probe(ctx, *m) {
+			onResponse()
+		}
+		clock.Pause(ctx, pause)
+		if time.Since(began) > pause+minRelayWait { // this node has stalled, which may have failed the relayed probes too
+			return
+		}
+	}
+	late := time.Since(deadline)
+	if late >= 0 && late <= maxProbeLateness && l.untilExclusion(m) <= 0 && !l.isSlow(m.ID) && l.mayExclude(m, was) {
+		l.update(incarnationOf(m), func(k *link) { k.isSilent = k.isSilentSince(was) })
+		wait.Signal(l.changed)
+	}
+}
+
+// untilExclusion returns the time until the core's last contact with m is timing.MaxSilence old. A
+// longer fence adds to it.
+func (l *links) untilExclusion(m *gossip.Member) time.Duration {
+	return l.core.ResponsiveFor(m.ID) + l.silenceAfterFence()
+}
+
+// silenceAfterFence returns what remains of timing.MaxSilence once the core counts a holder as unresponsive.
+func (l *links) silenceAfterFence() time.Duration {
+	if l.probes.isHolder() {
+		return timing.MaxSilence - timing.Fence - timing.Fence/timing.HeartbeatsPerFence
+	}
+	return timing.MaxSilence - timing.Fence - timing.GatewayHeartbeat
+}
+
+// mayExclude reports whether m, with the link k, is a holder whose silence counts. Another holder must
+// respond. Otherwise the fault may be in this node's own links, which only gossip's indirect probes can show.
+func (l *links) mayExclude(m *gossip.Member, k link) bool {
+	isSuspect := !m.Gateway && k.isPending && !k.isSilent && k.last != foundRelay
+	return isSuspect && slices.ContainsFunc(l.probes.all(), func(o gossip.Member) bool {
+		return !o.Gateway && o.ID != l.probes.self && o.ID != m.ID && l.core.ResponsiveFor(o.ID) > 0
+	})
 }
 
 func (l *links) remove(inc core.Incarnation) {
@@ -195,7 +325,7 @@ func (l *links) remove(inc core.Incarnation) {
 func (l *links) interval(m *gossip.Member, k link) time.Duration {
 	interval := suspectInterval
 	switch {
-	case k.last == foundNothing && k.rounds >= minRounds:
+	case k.last == foundNothing && k.rounds >= minRounds && !k.isSilent:
 		interval = silentInterval
 	case k.last == foundNothing, k.isBroken:
 		interval = brokenInterval
@@ -225,26 +355,32 @@ func (l *links) apply(m *gossip.Member, was, is link, cause error) {
 	}
 }
 
-// probeRound probes m directly and, unless that succeeds promptly, indirectly, preferring via. The
-// error is the direct probe's.
-func (l *links) probeRound(ctx context.Context, m *gossip.Member, via protocol.Endpoint) (probeResult, protocol.Endpoint, error) {
+// probeRound probes m directly and, unless that succeeds promptly, indirectly. needsAll then reports
+// whether to search all relays. The error is the direct probe's.
+func (l *links) probeRound(ctx context.Context, m *gossip.Member, needsAll func() bool) (f probeResult, via protocol.Endpoint, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	pending, onResult := context.WithCancel(ctx)
 	defer onResult()
 	began := time.Now()
 	var direct sync.WaitGroup
-	var err error
 	crash.Go(ctx, &direct, func() {
 		defer onResult()
-		if _, err = l.probes.relayer.Probe(ctx, endpointOf(m), protocol.Endpoint{}); err == nil {
+		var h protocol.Hello
+		if h, err = l.probes.relayer.Probe(ctx, endpointOf(m), protocol.Endpoint{}); err == nil {
+			if h.Boot == m.Boot {
+				l.onResponse(m)
+			}
 			cancel()
 		}
 	})
-	f := foundNothing
+	f = foundNothing
 	clock.Pause(pending, directLead)
 	if ctx.Err() == nil {
-		f, via = l.probeIndirectly(ctx, m, via)
+		f, via = l.probeIndirectly(ctx, m, needsAll())
+	}
+	if f != foundNothing {
+		l.onResponse(m)
 	}
 	isRestored := false
 	if f == foundRelay {
@@ -278,14 +414,15 @@ func (l *links) probeAgain(pending context.Context, m *gossip.Member) bool {
 	return err == nil
 }
 
-func (l *links) probeIndirectly(ctx context.Context, m *gossip.Member, via protocol.Endpoint) (probeResult, protocol.Endpoint) {
-	if relay := l.probes.byID(via.ID); relay != nil && !relay.Draining {
-		if responds, _ := l.probes.handshake(ctx, m, via); responds {
-			return foundRelay, via
+// probeIndirectly tries the relay in use first, unless the search is full.
+func (l *links) probeIndirectly(ctx context.Context, m *gossip.Member, isFull bool) (probeResult, protocol.Endpoint) {
+	if relay := l.probes.byID(l.relayOf(m).ID); relay != nil && !relay.Draining && !isFull {
+		if responds, _ := l.probes.handshake(ctx, m, endpointOf(relay)); responds {
+			return foundRelay, endpointOf(relay)
 		}
 	}
-	if other, ok := l.probes.findRelay(ctx, m); ok {
-		return foundRelay, other
+	if via, ok := l.probes.findRelay(ctx, m, isFull); ok {
+		return foundRelay, via
 	}
 	if l.probes.gossip.Probe(ctx, *m) {
 		return foundIsolated, protocol.Endpoint{}
@@ -305,14 +442,21 @@ func (l *links) unreachable() (ids []ring.Member) {
 	return ids
 }
 
-// exclude returns the members that were isolated while they had stepped down (given up their
-// partitions), and that no route has reached since.
-func (l *links) exclude(steppedDown ring.Member) Incarnations {
+// exclude returns the members to leave out of the view: the exited ones, the silent ones, and those that
+// were isolated while they had stepped down (given up their partitions), and that no relay has reached since.
+//
+// It ends the silence of a member that is out for another reason, so that its return is not delayed.
+func (l *links) exclude(exited Incarnations, steppedDown ring.Member) Incarnations {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	all := Incarnations{}
+	maps.Copy(all, exited)
 	for inc, k := range l.byIncarnation {
-		if k.isExcluded = k.isExcluded || inc.ID == steppedDown && k.isIsolated(); k.isExcluded {
+		k.isExcluded = k.isExcluded || inc.ID == steppedDown && k.isIsolated()
+		if _, hasExited := exited[inc]; hasExited || k.isExcluded || l.probes.byIncarnation(inc) == nil {
+			k.isPending, k.isSilent = false, false
+		}
+		if k.isExcluded || k.isSilent {
 			all[inc] = struct{}{}
 		}
 	}

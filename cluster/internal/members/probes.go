@@ -21,6 +21,10 @@ import (
 // HandshakeWait is how long a node may take to respond at its peer port.
 const HandshakeWait = time.Second
 
+// A full search tries up to maxRelays relays, and a node runs up to maxSearches at a time. Otherwise
+// the loss of a zone would cost each node a handshake per pair of lost and surviving holders.
+const maxRelays, maxSearches = 8, 8
+
 // probes reach a member in three ways: at its gossip port, at its peer port, and at its peer port through a relay.
 type probes struct {
 	self       ring.Member
@@ -28,6 +32,7 @@ type probes struct {
 	handshaker Handshaker
 	relayer    protocol.Relayer // nil if the transport cannot relay
 	isFailing  func(*gossip.Member) bool
+	searches   chan struct{}                   // a semaphore for full searches
 	members    atomic.Pointer[[]gossip.Member] // the last Assessment.Members
 }
 
@@ -110,7 +115,7 @@ func (p *probes) showsLife(ctx context.Context, m *gossip.Member) bool {
 	var indirect, connected sync.WaitGroup
 	var hasAccepted atomic.Bool
 	isRelayed, isKept := false, false
-	crash.Go(ctx, &indirect, func() { _, isRelayed = p.findRelay(ctx, m) })
+	crash.Go(ctx, &indirect, func() { _, isRelayed = p.findRelay(ctx, m, false) })
 	crash.Go(ctx, &connected, func() { isKept = p.keepsConnection(ctx, m, func() { hasAccepted.Store(true) }) })
 	responds := p.respondsDirectly(ctx, m)
 	indirect.Wait()
@@ -121,46 +126,61 @@ func (p *probes) showsLife(ctx context.Context, m *gossip.Member) bool {
 	return responds || isRelayed || isKept
 }
 
-// findRelay returns the first of some holders through which m responds.
-func (p *probes) findRelay(ctx context.Context, m *gossip.Member) (via protocol.Endpoint, ok bool) {
-	ctx, cancel := context.WithCancel(ctx)
+// findRelay returns the first holder through which m responds. It tries two between holders, and
+// otherwise one, because gateways are many. A full search tries all of pickRelays.
+func (p *probes) findRelay(ctx context.Context, m *gossip.Member, isFull bool) (via protocol.Endpoint, ok bool) {
+	ctx, cancel := context.WithTimeout(ctx, HandshakeWait)
 	defer cancel()
 	var probing sync.WaitGroup
 	var first sync.Once
-	for _, relay := range p.pickRelays(m) {
-		crash.Go(ctx, &probing, func() {
-			if responds, _ := p.handshake(ctx, m, relay); responds {
-				first.Do(func() { via, ok = relay, true })
-				cancel()
-			}
-		})
+	try := func(relays []*gossip.Member) {
+		for _, relay := range relays {
+			crash.Go(ctx, &probing, func() {
+				if responds, _ := p.handshake(ctx, m, endpointOf(relay)); responds {
+					first.Do(func() { via, ok = endpointOf(relay), true })
+					cancel()
+				}
+			})
+		}
+	}
+	relays, few := p.pickRelays(m, isFull), 1
+	if p.isBetweenHolders(m) {
+		few = 2
+	}
+	try(relays[:min(len(relays), few)])
+	if isFull && len(relays) > few {
+		select {
+		case p.searches <- struct{}{}:
+			defer func() { <-p.searches }()
+			try(relays[few:])
+		case <-ctx.Done():
+		}
 	}
 	probing.Wait()
 	return via, ok
 }
 
-// pickRelays returns random holders that may reach m: two between holders, and otherwise one,
-// because gateways are many. Holders that are leaving or failing are the last choice.
-func (p *probes) pickRelays(m *gossip.Member) []protocol.Endpoint {
+// pickRelays returns up to maxRelays random holders that may reach m, alternating between zones.
+// Holders that are leaving or failing come last, and only for a full search or if there are no others.
+func (p *probes) pickRelays(m *gossip.Member, isFull bool) []*gossip.Member {
 	if p.relayer == nil {
 		return nil
 	}
-	var good, poor []protocol.Endpoint
-	all := p.all()
+	var turns [maxRelays][]*gossip.Member // the nth holder of each zone
+	var poor []*gossip.Member
+	all, picked := p.all(), map[string]int{}
 	for _, i := range rand.Perm(len(all)) {
-		switch relay := &all[i]; {
-		case relay.Gateway || relay.ID == p.self || relay.ID == m.ID:
+		switch relay, turn := &all[i], picked[all[i].Zone]; {
+		case relay.Gateway || relay.ID == p.self || relay.ID == m.ID || turn == maxRelays:
 		case relay.Draining || p.isFailing(relay):
-			poor = append(poor, endpointOf(relay))
+			poor = append(poor, relay)
 		default:
-			good = append(good, endpointOf(relay))
+			turns[turn], picked[relay.Zone] = append(turns[turn], relay), turn+1
 		}
 	}
-	if len(good) == 0 {
-		good = poor
+	relays := slices.Concat(turns[:]...)
+	if isFull || len(relays) == 0 {
+		relays = append(relays, poor...)
 	}
-	if p.isBetweenHolders(m) {
-		return good[:min(len(good), 2)]
-	}
-	return good[:min(len(good), 1)]
+	return relays[:min(len(relays), maxRelays)]
 }
