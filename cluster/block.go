@@ -2,18 +2,17 @@ package cluster
 
 import (
 	"context"
-	"errors"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/bucket/store"
 	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
 )
 
 // Block denies all requests for req.Key for the duration d, as a ban does. It uses the Key, Limit
 // and Durability of req. A block never shortens an earlier one, and does not lengthen later bans.
-// Reset lifts it. With the durability bucket.Sync, Block waits for the replica.
+// Reset lifts it. With the durability bucket.Sync, Block waits for the replica. A block that has
+// failed, or whose ctx has ended, may still take effect, but not after a later reset.
 //
 // Once Block returns, no node admits the key from a lease. Borrowers outside the cluster, and nodes
 // that did not respond within Config.PeerWait, may do so for half a second. While the holder is
@@ -35,52 +34,10 @@ func (n *Node) Block(ctx context.Context, req bucket.Request, d time.Duration) (
 		return err
 	}
 	bucket.ApplyDefaults(&req)
-	b := blockCall{holder: &n.holder, Partition: v.Table.Partition(ring.Hash(req.Key)), Request: req, BlockFor: d}
+	b := keyWrite{op: protocol.OpBlock, holder: &n.holder, Partition: v.Table.Partition(ring.Hash(req.Key)), Request: req, BlockFor: d}
 	if err := b.deliver(ctx); err != nil {
 		return err
 	}
 	n.holder.awaitInvalidation(ctx, n.holder.broadcastInvalidation(b.Partition, req.Key, d))
-	return nil
-}
-
-// A blockCall is one call of Block.
-type blockCall struct {
-	protocol.Check
-	holder *holder
-}
-
-// deliver applies b at the holder of its key, locally or with a peer request.
-func (b *blockCall) deliver(ctx context.Context) error {
-	h := b.holder
-	for budget := h.forwarder.newRetryBudget(ctx, h.self.now()); ; {
-		req := h.peers.NewRequest(protocol.OpBlock)
-		req.Checks = append(req.Checks, b.Check)
-		if err := h.forwarder.forwardToHolder(ctx, req, b.Partition, &budget); !errors.Is(err, errLocalHolder) {
-			return err
-		}
-		h.peers.ReleaseRequest(req)
-		if err := b.applyLocal(ctx, budget.deadline); !errors.Is(err, store.ErrMoved) {
-			return err
-		}
-		if !h.forwarder.awaitHolder(ctx, &budget) {
-			return noHolderError(ctx, b.Partition, nil)
-		}
-	}
-}
-
-// applyLocal returns store.ErrMoved if b must be retried, here or at the next holder.
-func (b *blockCall) applyLocal(ctx context.Context, end bucket.Instant) error {
-	h, now := b.holder, b.holder.self.now()
-	if !h.driver.Decides(now) {
-		return store.ErrMoved
-	}
-	if err := h.store.Block(now, int(b.Partition), &b.Request, b.BlockFor); err != nil || b.Request.Durability != bucket.Sync {
-		return err
-	}
-	var outcome bucket.Decision
-	h.replicateAll(ctx, []replica{{part: b.Partition, op: protocol.OpBlock, req: &b.Request, d: &outcome, end: end}})
-	if outcome.Degraded {
-		return store.ErrMoved
-	}
 	return nil
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/noriahq/noria/cluster/internal/holds"
 	"github.com/noriahq/noria/cluster/internal/peers"
 	"github.com/noriahq/noria/cluster/internal/persist"
+	"github.com/noriahq/noria/cluster/internal/writelog"
 	"github.com/noriahq/noria/cluster/lease"
 	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/ring"
@@ -37,6 +38,7 @@ type holder struct {
 	grants         *holds.Grants
 	refunds        *holds.Refunds // of this node's own checks
 	denialExpiries denialExpiries
+	writes         writelog.Log
 	credits        atomic.Uint64 // counts increases of any bucket other than by refill
 	batches        sync.Pool     // of *localBatch
 }
@@ -134,23 +136,15 @@ func (h *holder) refundLocal(now bucket.Instant, id holds.ID, checks []protocol.
 	return all
 }
 
-func (h *holder) resetLocal(p ring.Partition, key string) (dropped <-chan struct{}, err error) {
-	h.store.State(h.self.now(), int(p), key) // closes a period that has just ended, so that the reset keeps its spend on record
-	if err := h.store.Reset(int(p), key); err != nil {
-		return nil, err
-	}
-	h.credits.Add(1)
-	return h.invalidateDenials(p, key), nil
-}
-
+// settleLocal applies s, or returns the current round if it is not for that: see store.Store.SettleIf.
 func (h *holder) settleLocal(
-	now bucket.Instant, p ring.Partition, s *bucket.Settlement,
-) (settled bucket.Settled, dropped <-chan struct{}, err error) {
-	settled, err = h.store.Settle(now, int(p), s)
-	if err == nil && freesTokens(s, settled) {
+	now bucket.Instant, p ring.Partition, s *bucket.Settlement, round store.IfRound,
+) (settled bucket.Settled, current uint64, dropped <-chan struct{}, err error) {
+	settled, current, err = h.store.SettleIf(now, int(p), s, round)
+	if err == nil && current == 0 && freesTokens(s, settled) {
 		dropped = h.onCredit(now, p, s.Key)
 	}
-	return settled, dropped, err
+	return settled, current, dropped, err
 }
 
 func freesTokens(s *bucket.Settlement, result bucket.Settled) bool {

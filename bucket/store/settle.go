@@ -8,18 +8,42 @@ import "github.com/noriahq/noria/bucket"
 // Settle records a reservation's final cost, or renews it. It returns the errors of st.Check,
 // ErrMoved if the partition is not held here, and ErrFull if an excess cost needs a bucket that
 // does not fit. On error, nothing changes.
-func (s *Store) Settle(now bucket.Instant, part int, st *bucket.Settlement) (result bucket.Settled, err error) {
+func (s *Store) Settle(now bucket.Instant, part int, st *bucket.Settlement) (bucket.Settled, error) {
+	result, _, err := s.SettleIf(now, part, st, IfRound{})
+	return result, err
+}
+
+// IfRound is a condition on the release of a slot, whose ID may have been used again since the release
+// was sent. The zero value allows any round.
+type IfRound struct {
+	IsSet bool
+	Round uint64 // see Reserved.Round; 0 means the first
+}
+
+// SettleIf is Settle, unless st would release a slot of another round. It then changes nothing, and
+// returns that round.
+func (s *Store) SettleIf(now bucket.Instant, part int, st *bucket.Settlement, only IfRound) (result bucket.Settled, current uint64, err error) {
 	if !s.table.hasPartition(part) {
-		return bucket.Settled{}, ErrMoved
+		return bucket.Settled{}, 0, ErrMoved
 	}
 	if err := st.Check(); err != nil {
-		return bucket.Settled{}, err
+		return bucket.Settled{}, 0, err
 	}
 	err = s.retryWithRoom(now, func() (done bool, err error) {
-		result, done, err = s.trySettle(now, part, st)
-		return done, err
+		sh, now, err := s.lockHeld(now, part)
+		if err != nil {
+			return false, err
+		}
+		defer sh.mu.Unlock()
+		res := s.reservations.find(now, part, st.Key, st.ID)
+		if only.IsSet && st.Renew == 0 && res != nil && res.state == active && s.plans.at(res.plan).HasSlots() && res.round != max(only.Round, 1) {
+			current = res.round
+			return true, nil
+		}
+		result, done = s.trySettle(now, part, res, st)
+		return done, nil
 	})
-	return result, err
+	return result, current, err
 }
 
 // MayBeSync reports whether a reservation, possibly ended, exists and may be Sync. That includes
@@ -35,18 +59,13 @@ func (s *Store) MayBeSync(now bucket.Instant, part int, key, id string) bool {
 	return res != nil && !res.notSync && !res.hasLapsed
 }
 
-func (s *Store) trySettle(now bucket.Instant, part int, st *bucket.Settlement) (result bucket.Settled, done bool, err error) {
-	sh, now, err := s.lockHeld(now, part)
-	if err != nil {
-		return result, false, err
-	}
-	defer sh.mu.Unlock()
-	res := s.reservations.find(now, part, st.Key, st.ID)
+// trySettle requires the shard lock. res may be nil. done is false if a new key does not fit.
+func (s *Store) trySettle(now bucket.Instant, part int, res *reservation, st *bucket.Settlement) (result bucket.Settled, done bool) {
 	switch {
 	case res == nil || res.state == undone:
-		return result, true, nil
+		return result, true
 	case res.state == settled:
-		return bucket.Settled{Known: true, Reserved: res.cost, Charged: res.charged}, true, nil
+		return bucket.Settled{Known: true, Reserved: res.cost, Charged: res.charged}, true
 	}
 	hasOutcome := st.Outcome != bucket.NoOutcome && st.Renew == 0 && !s.plans.at(res.plan).HasSlots()
 	if result, done = s.applySettlement(now, part, res, st); done {
@@ -55,7 +74,7 @@ func (s *Store) trySettle(now bucket.Instant, part int, st *bucket.Settlement) (
 			s.applyOutcome(now, part, st, res.ephemeral)
 		}
 	}
-	return result, done, nil
+	return result, done
 }
 
 // applySettlement requires the shard lock and an unsettled res. done is false if a new key does not fit.

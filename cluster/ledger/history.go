@@ -24,6 +24,9 @@ type Record struct {
 	After  string `json:"after,omitempty"`
 }
 
+// Abandoned is the After of a record that follows that of a reset or block which was stopped.
+const Abandoned = "abandoned by its caller, and possibly not applied"
+
 // A record's key is historyPrefix, its complemented position (so the newest sorts first) and a
 // tie-breaking hash. Its timestamp is Record.At, and its value the length-prefixed strings.
 const (

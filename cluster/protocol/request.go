@@ -75,6 +75,9 @@ type Check struct {
 	Renew   time.Duration
 	Outcome bucket.Outcome
 
+	// Version, with Request.IsConditional, is this check's last entry in Response.Versions, or 0.
+	Version uint64
+
 	// Decision is the result. Its Node is empty on the wire, meaning the responder.
 	Decision bucket.Decision
 
@@ -128,6 +131,10 @@ type Request struct {
 
 	// Lease, for OpLend, is the requested duration from the time of sending. 0 means 500ms.
 	Lease time.Duration
+
+	// IsConditional, for OpReset, OpBlock and OpSettle, makes the holder skip a check that could undo a
+	// later one, given its Version: see Response.Versions. A holder of d8c31b6a executes it regardless.
+	IsConditional bool
 
 	// Checks has 1 to MaxChecks entries, or none if Op.HasBody. An OpRefund has the checks of its
 	// OpTake.
@@ -234,12 +241,24 @@ type Response struct {
 	// Lease, for OpLend, is how long after the request Leased may be spent. 0 means 500ms.
 	Lease time.Duration
 
+	// Versions is empty, or has an entry for each check of a conditional request. If that is not 0, the
+	// check was skipped, and the sender repeats it with this Version if its caller still waits.
+	Versions []uint64
+
 	// Reason and Code are the error message and code if Status is Invalid.
 	Reason string
 	Code   ErrorCode
 
 	// Body is the response to Request.Body, if any: at most MaxBody bytes, owned by the requester.
 	Body []byte
+}
+
+// CurrentVersion returns the version with which to repeat check i, or 0 if it was not skipped.
+func (r *Response) CurrentVersion(i int) uint64 {
+	if len(r.Versions) == 0 {
+		return 0
+	}
+	return r.Versions[i]
 }
 
 // A ReplicaFailure is the reason why a change with sync durability is not durable. The holder's

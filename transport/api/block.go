@@ -9,6 +9,7 @@ import (
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/internal/admit/capability"
 	"github.com/noriahq/noria/internal/failure"
+	"github.com/noriahq/noria/internal/port/presence"
 	pb "github.com/noriahq/noria/transport/noriapb"
 )
 
@@ -26,7 +27,7 @@ func (h *handler) serveBlock(w http.ResponseWriter, r *http.Request, k *buffers)
 	if err != nil {
 		return err
 	}
-	if err := block(r.Context(), h.limiter, c.req, "duration_ms", ms, time.Millisecond); err != nil {
+	if err := block(presence.OfHTTP(r), h.limiter, c.req, "duration_ms", ms, time.Millisecond); err != nil {
 		return err
 	}
 	writeJSON(w, http.StatusOK, []byte("{\"blocked\":true}\n"))
@@ -70,7 +71,7 @@ func (b bansService) Block(ctx context.Context, m *pb.BlockRequest) (*pb.BlockRe
 		Key: m.GetKey(), Limit: m.GetLimit(), LimitSpec: m.GetLimitSpec(), Durability: m.GetDurability(), Cost: new(int64),
 	})
 	if err == nil {
-		err = block(ctx, b.checks.limiter, c.req, "duration_ns", m.GetDurationNs(), time.Nanosecond)
+		err = block(presence.OfGRPC(ctx), b.checks.limiter, c.req, "duration_ns", m.GetDurationNs(), time.Nanosecond)
 	}
 	if err != nil {
 		return nil, b.checks.convertError(ctx, err)

@@ -16,6 +16,7 @@ import (
 
 	"github.com/noriahq/noria/internal/admit/capability"
 	"github.com/noriahq/noria/internal/failure"
+	"github.com/noriahq/noria/internal/port/presence"
 	"github.com/noriahq/noria/internal/problem"
 )
 
@@ -273,7 +274,7 @@ func (h *handler) serveReset(w http.ResponseWriter, r *http.Request, k *buffers)
 	if err != nil {
 		return err
 	}
-	if err := h.limiter.Reset(r.Context(), key); err != nil {
+	if err := h.limiter.Reset(presence.OfHTTP(r), key); err != nil {
 		return err
 	}
 	writeJSON(w, http.StatusOK, []byte("{\"reset\":true}\n"))

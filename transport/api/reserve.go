@@ -9,6 +9,7 @@ import (
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/internal/admit/capability"
 	"github.com/noriahq/noria/internal/failure"
+	"github.com/noriahq/noria/internal/port/presence"
 	pb "github.com/noriahq/noria/transport/noriapb"
 )
 
@@ -65,7 +66,7 @@ func (h *handler) serveSettlement(w http.ResponseWriter, r *http.Request, k *buf
 	if err != nil {
 		return capability.Count(h.meter, err)
 	}
-	results, err := h.limiter.Settle(r.Context(), s)
+	results, err := h.limiter.Settle(presence.OfHTTP(r), s)
 	if err != nil {
 		return err
 	}

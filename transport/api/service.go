@@ -12,6 +12,7 @@ import (
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/internal/admit/capability"
 	"github.com/noriahq/noria/internal/failure"
+	"github.com/noriahq/noria/internal/port/presence"
 	"github.com/noriahq/noria/internal/port/shed"
 	pb "github.com/noriahq/noria/transport/noriapb"
 )
@@ -101,7 +102,7 @@ func (s *service) Settle(ctx context.Context, m *pb.SettleRequest) (*pb.SettleRe
 	if err != nil {
 		return nil, failure.GRPC(capability.Count(s.meter, err))
 	}
-	results, err := s.limiter.Settle(ctx, all...)
+	results, err := s.limiter.Settle(presence.OfGRPC(ctx), all...)
 	if err != nil {
 		return nil, s.convertError(ctx, err)
 	}
@@ -118,7 +119,7 @@ func (s *service) Reset(ctx context.Context, m *pb.ResetRequest) (*pb.ResetRespo
 	if err := validKey(single, m.GetKey()); err != nil {
 		return nil, failure.GRPC(err)
 	}
-	if err := s.limiter.Reset(ctx, m.GetKey()); err != nil {
+	if err := s.limiter.Reset(presence.OfGRPC(ctx), m.GetKey()); err != nil {
 		return nil, s.convertError(ctx, err)
 	}
 	return &pb.ResetResponse{}, nil

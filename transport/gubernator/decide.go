@@ -10,6 +10,7 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/internal/failure"
+	"github.com/noriahq/noria/internal/port/presence"
 	"github.com/noriahq/noria/internal/problem"
 	pb "github.com/noriahq/noria/transport/gubernatorpb"
 )
@@ -79,6 +80,7 @@ func (s *Server) decide(ctx context.Context, now time.Time, m *pb.RateLimitReq) 
 		r.Cost = min(hits, l.Burst)
 	}
 	if hasBehavior(m, pb.Behavior_RESET_REMAINING) {
+		ctx := presence.OfGRPC(ctx)
 		if err := s.limiter.Reset(ctx, r.Key); err != nil {
 			return nil, err
 		}

@@ -7,6 +7,7 @@ import (
 	"io"
 	"net/http"
 	"os"
+	"slices"
 	"strconv"
 
 	"google.golang.org/grpc/codes"
@@ -15,6 +16,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/noriahq/noria/internal/failure"
+	"github.com/noriahq/noria/internal/port/presence"
 	"github.com/noriahq/noria/transport/api"
 	pb "github.com/noriahq/noria/transport/gubernatorpb"
 )
@@ -78,7 +80,11 @@ func (s *Server) readAndDecide(w http.ResponseWriter, r *http.Request) (*pb.GetR
 		s.meter.CountUnchecked("bad-request", errBadBody)
 		return nil, err
 	}
-	return s.GetRateLimits(r.Context(), in)
+	ctx := r.Context()
+	if slices.ContainsFunc(in.GetRequests(), func(m *pb.RateLimitReq) bool { return hasBehavior(m, pb.Behavior_RESET_REMAINING) }) {
+		ctx = presence.OfHTTP(r)
+	}
+	return s.GetRateLimits(ctx, in)
 }
 
 // errBadBody is logged instead of the decoder's error, which may quote a key.

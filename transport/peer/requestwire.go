@@ -16,8 +16,8 @@ import (
 
 // Maximum encoded sizes, excluding strings.
 const (
-	requestBytes = 122
-	checkBytes   = 207
+	requestBytes = 124
+	checkBytes   = 219
 )
 
 // maxEncodedSize bounds the encoded size of req in bytes, or fails if no peer would accept it.
@@ -61,6 +61,7 @@ func appendRequest(b []byte, req *protocol.Request, wait time.Duration) []byte {
 	b = appendUint(b, 12, req.Ticket)
 	b = appendUint(b, 13, req.Serial)
 	b = appendText(b, 14, req.Borrower)
+	b = appendBool(b, 15, req.IsConditional)
 	return end(b, at)
 }
 
@@ -85,6 +86,7 @@ func appendCheck(b []byte, c *protocol.Check) []byte {
 	b = appendWide(b, 16, uint64(c.Renew))
 	b = appendWide(b, 17, protowire.EncodeBool(c.AllPartitions))
 	b = appendWide(b, 18, protowire.EncodeBool(c.Request.AwaitsCopies))
+	b = appendWide(b, 19, c.Version)
 	return end(b, at)
 }
 
@@ -144,6 +146,8 @@ func decodeRequest(b []byte, req *protocol.Request, checks []protocol.Check) ([]
 			req.Serial = c.varint()
 		case 14<<3 | asBytes:
 			req.Borrower = c.text()
+		case 15<<3 | asVarint:
+			req.IsConditional = c.varint() != 0
 		default:
 			c.skip(tag)
 		}
@@ -248,6 +252,8 @@ func decodeCheck(b []byte, k *protocol.Check) error {
 			k.AllPartitions = c.varint() != 0
 		case 18<<3 | asVarint:
 			r.AwaitsCopies = c.varint() != 0
+		case 19<<3 | asVarint:
+			k.Version = c.varint()
 		default:
 			c.skip(tag)
 		}

@@ -857,7 +857,9 @@ type Ask struct {
 	// serial is, with a Lend, higher than in the borrower's earlier ones.
 	Serial uint64 `protobuf:"varint,13,opt,name=serial,proto3" json:"serial,omitempty"`
 	// borrower names, with a Lend, a borrower outside the cluster; at most 128 bytes.
-	Borrower      string `protobuf:"bytes,14,opt,name=borrower,proto3" json:"borrower,omitempty"`
+	Borrower string `protobuf:"bytes,14,opt,name=borrower,proto3" json:"borrower,omitempty"`
+	// conditional makes the holder skip a check of a Reset, Block or Settle that could undo a later one, given its version.
+	Conditional   bool `protobuf:"varint,15,opt,name=conditional,proto3" json:"conditional,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -990,6 +992,13 @@ func (x *Ask) GetBorrower() string {
 	return ""
 }
 
+func (x *Ask) GetConditional() bool {
+	if x != nil {
+		return x.Conditional
+	}
+	return false
+}
+
 // Check is one request.
 type Check struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1023,6 +1032,8 @@ type Check struct {
 	RenewNs int64 `protobuf:"varint,16,opt,name=renew_ns,json=renewNs,proto3" json:"renew_ns,omitempty"`
 	// all_partitions makes the only check of a Collect cover every partition.
 	AllPartitions bool `protobuf:"varint,17,opt,name=all_partitions,json=allPartitions,proto3" json:"all_partitions,omitempty"`
+	// version is, in a conditional request, the last one that the holder returned for this check; 0 if there is none.
+	Version       uint64 `protobuf:"varint,19,opt,name=version,proto3" json:"version,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1176,6 +1187,13 @@ func (x *Check) GetAllPartitions() bool {
 	return false
 }
 
+func (x *Check) GetVersion() uint64 {
+	if x != nil {
+		return x.Version
+	}
+	return 0
+}
+
 // Limit describes a bucket.
 type Limit struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1318,7 +1336,10 @@ type Answer struct {
 	// pending_charges answers a Collect with the number of charges that the peer has yet to deliver; 0 or more.
 	PendingCharges int64 `protobuf:"varint,17,opt,name=pending_charges,json=pendingCharges,proto3" json:"pending_charges,omitempty"`
 	// may_refund answers an Inquire.
-	MayRefund     bool `protobuf:"varint,18,opt,name=may_refund,json=mayRefund,proto3" json:"may_refund,omitempty"`
+	MayRefund bool `protobuf:"varint,18,opt,name=may_refund,json=mayRefund,proto3" json:"may_refund,omitempty"`
+	// versions is empty, or has an entry for each check of a conditional request. If that is not 0, the check was skipped, and may be
+	// repeated with this version.
+	Versions      []uint64 `protobuf:"varint,19,rep,name=versions,proto3" json:"versions,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1470,6 +1491,13 @@ func (x *Answer) GetMayRefund() bool {
 		return x.MayRefund
 	}
 	return false
+}
+
+func (x *Answer) GetVersions() []uint64 {
+	if x != nil {
+		return x.Versions
+	}
+	return nil
 }
 
 // Settled answers one check of a Settle.
@@ -1895,7 +1923,7 @@ const file_peerpb_peer_proto_rawDesc = "" +
 	"\x04ring\x18\x03 \x01(\tR\x04ring\x12\x0e\n" +
 	"\x02id\x18\x04 \x01(\tR\x02id\x12\x12\n" +
 	"\x04boot\x18\x05 \x01(\x06R\x04boot\x12\x16\n" +
-	"\x06newest\x18\x06 \x01(\rR\x06newest\"\xe6\x02\n" +
+	"\x06newest\x18\x06 \x01(\rR\x06newest\"\x88\x03\n" +
 	"\x03Ask\x12!\n" +
 	"\x02op\x18\x01 \x01(\x0e2\x11.noria.peer.v1.OpR\x02op\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x06R\x05epoch\x12\x16\n" +
@@ -1911,7 +1939,8 @@ const file_peerpb_peer_proto_rawDesc = "" +
 	"\blease_ns\x18\v \x01(\x03R\aleaseNs\x12\x16\n" +
 	"\x06ticket\x18\f \x01(\x04R\x06ticket\x12\x16\n" +
 	"\x06serial\x18\r \x01(\x04R\x06serial\x12\x1a\n" +
-	"\bborrower\x18\x0e \x01(\tR\bborrower\"\xd2\x04\n" +
+	"\bborrower\x18\x0e \x01(\tR\bborrower\x12 \n" +
+	"\vconditional\x18\x0f \x01(\bR\vconditional\"\xec\x04\n" +
 	"\x05Check\x12\x1c\n" +
 	"\tpartition\x18\x01 \x01(\rR\tpartition\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12\x10\n" +
@@ -1936,7 +1965,8 @@ const file_peerpb_peer_proto_rawDesc = "" +
 	"\fblock_for_ns\x18\x0f \x01(\x03R\n" +
 	"blockForNs\x12\x19\n" +
 	"\brenew_ns\x18\x10 \x01(\x03R\arenewNs\x12%\n" +
-	"\x0eall_partitions\x18\x11 \x01(\bR\rallPartitions\"\xe5\x01\n" +
+	"\x0eall_partitions\x18\x11 \x01(\bR\rallPartitions\x12\x18\n" +
+	"\aversion\x18\x13 \x01(\x04R\aversion\"\xe5\x01\n" +
 	"\x05Limit\x12\x16\n" +
 	"\x06tokens\x18\x01 \x01(\x03R\x06tokens\x12\x15\n" +
 	"\x06per_ns\x18\x02 \x01(\x03R\x05perNs\x12\x14\n" +
@@ -1947,7 +1977,7 @@ const file_peerpb_peer_proto_rawDesc = "" +
 	"\fban_first_ns\x18\a \x01(\x03R\n" +
 	"banFirstNs\x12\x1c\n" +
 	"\n" +
-	"ban_max_ns\x18\b \x01(\x03R\bbanMaxNs\"\x98\x04\n" +
+	"ban_max_ns\x18\b \x01(\x03R\bbanMaxNs\"\xb8\x04\n" +
 	"\x06Answer\x12-\n" +
 	"\x06status\x18\x01 \x01(\x0e2\x15.noria.peer.v1.StatusR\x06status\x12\x16\n" +
 	"\x06holder\x18\x02 \x01(\tR\x06holder\x12\x12\n" +
@@ -1967,7 +1997,8 @@ const file_peerpb_peer_proto_rawDesc = "" +
 	"\afailure\x18\x10 \x01(\x0e2\x1d.noria.peer.v1.ReplicaFailureR\afailure\x12'\n" +
 	"\x0fpending_charges\x18\x11 \x01(\x03R\x0ependingCharges\x12\x1d\n" +
 	"\n" +
-	"may_refund\x18\x12 \x01(\bR\tmayRefund\"U\n" +
+	"may_refund\x18\x12 \x01(\bR\tmayRefund\x12\x1e\n" +
+	"\bversions\x18\x13 \x03(\x04B\x02\x10\x00R\bversions\"U\n" +
 	"\aSettled\x12\x14\n" +
 	"\x05known\x18\x01 \x01(\bR\x05known\x12\x1a\n" +
 	"\breserved\x18\x02 \x01(\x03R\breserved\x12\x18\n" +

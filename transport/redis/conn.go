@@ -11,6 +11,7 @@ import (
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/internal/port/bearer"
+	"github.com/noriahq/noria/internal/port/presence"
 )
 
 // maxBatch limits the pipelined commands decided before replying.
@@ -52,7 +53,7 @@ func newConn(s *Server, nc net.Conn) *conn {
 		server: s, net: nc, reader: reader{from: nc, claim: claim{total: &s.claimed}}, writer: writer{to: nc},
 		cancel: cancel, id: s.ids.Add(1),
 	}
-	c.client = bearer.WithSentToken(ctx, &c.token)
+	c.client = bearer.WithSentToken(presence.OfConn(ctx, nc), &c.token)
 	return c
 }
 

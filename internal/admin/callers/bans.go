@@ -64,12 +64,12 @@ func (p *planner) planBlock(ctx context.Context, r rule, s *step) error {
 	return nil
 }
 
-// apply applies b, which may be nil. It ignores cancellation because the block is already recorded.
+// apply applies b, which may be nil.
 func (b *block) apply(ctx context.Context) error {
 	if b == nil {
 		return nil
 	}
-	if err := b.node.Block(context.WithoutCancel(ctx), b.request, max(time.Until(b.until), time.Millisecond)); err != nil {
+	if err := b.node.Block(ctx, b.request, max(time.Until(b.until), time.Millisecond)); err != nil {
 		return incompleteError(fmt.Sprintf("the block is recorded but not confirmed, so repeat it: %v", err))
 	}
 	return nil

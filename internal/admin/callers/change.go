@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/noriahq/noria/cluster/caller"
 	"github.com/noriahq/noria/cluster/ledger"
 	"github.com/noriahq/noria/internal/admit/override"
 )
@@ -17,7 +18,7 @@ const maxGrants = 100
 
 // Change applies changes in order as the admin who, or none if one is rejected. Repeating an active
 // change is a no-op. Resets are recorded with the rest but run last. An adjustment or block must be
-// the only change.
+// the only change. Resets and blocks stop if the caller leaves, who may repeat them elsewhere.
 func (s *Service) Change(ctx context.Context, who string, changes ...Change) (ChangeResult, error) {
 	steps, err := s.prepare(ctx, time.Now(), who, changes)
 	if err != nil {
@@ -41,15 +42,34 @@ func (s *Service) Change(ctx context.Context, who string, changes ...Change) (Ch
 		return ChangeResult{}, err
 	}
 	if err := steps[0].block.apply(ctx); err != nil {
+		s.recordAbandoned(ctx, who, steps)
 		return ChangeResult{}, err
 	}
 	for i := range steps {
 		if err := s.resetKeys(ctx, steps[i].keys); err != nil {
+			s.recordAbandoned(ctx, who, steps[i:])
 			return ChangeResult{}, withChangeNumber(err, i, len(steps))
 		}
 	}
 	outcome.Warnings = append(b.warnings, outcome.Warnings...)
 	return ChangeResult{Outcome: outcome, Changes: append([]ledger.Record{}, outcome.Records...)}, nil
+}
+
+// recordAbandoned corrects the history if the resets and blocks among steps stopped because their caller left.
+func (s *Service) recordAbandoned(ctx context.Context, who string, steps []step) {
+	if caller.Confirm(ctx) == nil {
+		return
+	}
+	var a ledger.Amendment
+	for i := range steps {
+		if steps[i].block != nil || len(steps[i].keys) > 0 {
+			r := steps[i].record()
+			r.After = ledger.Abandoned
+			a.Records = append(a.Records, r)
+		}
+	}
+	// The node logs a ledger that it cannot write, and nobody else is left to tell.
+	_, _ = s.amend(caller.Detach(ctx), who, func(time.Time, ledger.View) (ledger.Amendment, error) { return a, nil })
 }
 
 func withChangeNumber(err error, i, changes int) error {

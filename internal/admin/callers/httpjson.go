@@ -16,8 +16,10 @@ import (
 	"strings"
 	"time"
 
+	"github.com/noriahq/noria/cluster/caller"
 	"github.com/noriahq/noria/internal/failure"
 	"github.com/noriahq/noria/internal/policy/strict"
+	"github.com/noriahq/noria/internal/port/presence"
 )
 
 const (
@@ -53,8 +55,8 @@ func changeHandler[Q, A any](s router, change func(ctx context.Context, who stri
 			s.respond(w, r, nil, fmt.Errorf("%w: %s", failure.ErrForbidden, sender.WhyNot))
 			return
 		}
-		// a disconnect must not leave a partial change
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(r.Context()), requestTimeout)
+		// a disconnect stops only the steps that could undo a later change
+		ctx, cancel := context.WithTimeout(caller.Outlive(presence.OfHTTP(r)), requestTimeout)
 		defer cancel()
 		a, err := change(ctx, sender.Name, q)
 		s.respond(w, r, a, err)

@@ -63,9 +63,8 @@ func (p *planner) planReset(ctx context.Context, r rule, s *step) error {
 	return err
 }
 
-// resetKeys ignores cancellation because the reset is already recorded.
 func (s *Service) resetKeys(ctx context.Context, keys []string) error {
-	g, ctx := errgroup.WithContext(context.WithoutCancel(ctx))
+	g, ctx := errgroup.WithContext(ctx)
 	g.SetLimit(resetConcurrency)
 	var done atomic.Int64
 	for _, key := range keys {

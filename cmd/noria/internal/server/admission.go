@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/cmd/noria/internal/settings"
+	"github.com/noriahq/noria/internal/port/presence"
 	"github.com/noriahq/noria/internal/port/proxyheader"
 	"github.com/noriahq/noria/internal/port/shed"
 	"github.com/noriahq/noria/transport/metrics"
@@ -27,8 +28,8 @@ func (s *Server) newGate() *shed.Gate {
 func (s *Server) wrapListener(name string, l net.Listener) (net.Listener, error) {
 	b, c := &s.Settings.Bounds, shed.Conns{Name: name, Log: s.log.With("node", s.Settings.Name)}
 	c.Max, c.PerClient = b.Conns, b.ClientConns
-	if name != "http" { // the gateway disconnects its slow clients itself
-		c.Stall = clientStall
+	if name != "http" { // the gateway disconnects its slow clients itself, and serves no resets
+		c.Stall, l = clientStall, presence.Listener(l)
 	}
 	if name == "admin" {
 		c.Max, c.PerClient = maxAdminConns, maxAdminConns

@@ -6,6 +6,7 @@ package spendguard
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -14,6 +15,7 @@ import (
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/keyparts"
 	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/cluster/caller"
 	"github.com/noriahq/noria/cluster/lease"
 	"github.com/noriahq/noria/cluster/ledger"
 	"github.com/noriahq/noria/cluster/schedule"
@@ -163,10 +165,7 @@ func (g *Guard) Reset(ctx context.Context, key string) error {
 	if !g.Budgets.isBudget(key) {
 		return g.Node.Reset(ctx, key)
 	}
-	if err := g.authorize(ctx, key, "reset", "spent 0.00"); err != nil {
-		return err
-	}
-	return g.Node.Reset(context.WithoutCancel(ctx), key)
+	return g.audit(ctx, key, "reset", "spent 0.00", func() error { return g.Node.Reset(ctx, key) })
 }
 
 // Block implements metrics.Limiter. For a budget it is authorized and recorded like Reset, and its limit
@@ -178,14 +177,12 @@ func (g *Guard) Block(ctx context.Context, r bucket.Request, d time.Duration) er
 	if err := cmp.Or(r.CheckBlock(d), g.confine(ctx, &r)); err != nil {
 		return err
 	}
-	if err := g.authorize(ctx, r.Key, "block", "blocked for "+d.String()); err != nil {
-		return err
-	}
-	return g.Node.Block(context.WithoutCancel(ctx), r, d)
+	return g.audit(ctx, r.Key, "block", "blocked for "+d.String(), func() error { return g.Node.Block(ctx, r, d) })
 }
 
-// authorize records an action on a budget in the history, or returns an error if the sender may not take it.
-func (g *Guard) authorize(ctx context.Context, key, action, after string) error {
+// audit records an action on a budget in the history and then calls do, or returns an error if the sender
+// may not take it. If the sender leaves before do succeeds, a second record says so.
+func (g *Guard) audit(ctx context.Context, key, action, after string, do func() error) error {
 	sender, isAdmin := g.Sender(ctx)
 	if !isAdmin {
 		if !g.AllowsResets {
@@ -198,11 +195,23 @@ func (g *Guard) authorize(ctx context.Context, key, action, after string) error 
 	if l, parts := limitOf(g.Budgets.Rules.Current().Policy, key); l != nil {
 		r.Limit, r.For = l.Name, cmp.Or(keyparts.Join(parts), "all callers")
 	}
+	if err := g.record(ctx, r); err != nil {
+		return err
+	}
+	err := do()
+	if err != nil && caller.Confirm(ctx) != nil {
+		r.After = ledger.Abandoned
+		return errors.Join(err, g.record(caller.Detach(ctx), r))
+	}
+	return err
+}
+
+func (g *Guard) record(ctx context.Context, r ledger.Record) error {
 	_, err := g.Node.Amend(ctx, func(time.Time, ledger.View) (ledger.Amendment, error) {
 		return ledger.Amendment{Records: []ledger.Record{r}}, nil
 	})
 	if err != nil {
-		return fmt.Errorf("record the %s of a budget: %w", action, err)
+		return fmt.Errorf("record the %s of a budget: %w", r.Action, err)
 	}
 	return nil
 }

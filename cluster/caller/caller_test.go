@@ -1,0 +1,40 @@
+package caller
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"time"
+)
+
+// An overdue context is past its deadline, but its timer has not run.
+type overdue struct{ context.Context } //nolint:containedctx // it is one
+
+func (overdue) Deadline() (time.Time, bool) { return time.Now().Add(-time.Second), true }
+
+func TestConfirm(t *testing.T) {
+	canceled, cancel := context.WithCancel(t.Context())
+	cancel()
+	gone := WithProbe(t.Context(), func(context.Context) error { return ErrGone })
+	lateCanceled, cancel := context.WithCancel(t.Context())
+	lateCanceled = WithProbe(lateCanceled, func(context.Context) error {
+		cancel()
+		return nil
+	})
+	check := func(ctx context.Context, name string, want error) {
+		t.Helper()
+		if got := Confirm(ctx); !errors.Is(got, want) {
+			t.Errorf("%s: got %v, want %v", name, got, want)
+		}
+	}
+	check(Outlive(t.Context()), "waiting", nil)
+	check(canceled, "canceled", context.Canceled)
+	check(lateCanceled, "canceled during the probe", context.Canceled)
+	check(overdue{t.Context()}, "overdue", context.DeadlineExceeded)
+	check(gone, "gone", ErrGone)
+	check(Outlive(canceled), "outlived", context.Canceled)
+	check(Detach(Outlive(gone)), "detached", nil)
+	if Outlive(canceled).Err() != nil {
+		t.Error("Outlive passes on the cancellation")
+	}
+}
