@@ -1,16 +1,20 @@
 package callers_test
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"net/netip"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/cluster/caller"
 	"github.com/noriahq/noria/cluster/clustertest"
+	"github.com/noriahq/noria/cluster/ledger"
 	"github.com/noriahq/noria/internal/admin/callers"
 	"github.com/noriahq/noria/internal/admit"
 	"github.com/noriahq/noria/internal/policy"
@@ -194,4 +198,35 @@ func TestOverrideFromBeforeLower(t *testing.T) {
 		c.contains(c.list(callers.Filter{})[0].Idle, `keys have "/A" as "/a"`)
 		c.mustChange("remove|page|path=/A")
 	})
+}
+
+// The caller leaves before the reset is recorded, or just after. Either way the block stays, and the
+// history does not end with a reset that seems to have happened.
+func TestAbandonedResetKeepsBlock(t *testing.T) {
+	for confirmations, want := range []string{"banned until", ledger.Abandoned} {
+		withBans(t, func(c testService, _ func(string)) {
+			change := callers.Change{Action: callers.Block, Limit: "login", For: map[string]string{"identity.id": "ann"}, Until: "1h"}
+			if _, err := c.Change(c.t.Context(), "root", change); err != nil {
+				c.t.Fatal(err)
+			}
+			left := confirmations
+			ctx := caller.WithProbe(c.t.Context(), func(context.Context) error {
+				left--
+				if left < 0 {
+					return caller.ErrGone
+				}
+				return nil
+			})
+			change.Action, change.Until = callers.Reset, ""
+			if _, err := c.Change(caller.Outlive(ctx), "root", change); err == nil {
+				c.t.Error("the abandoned reset succeeds")
+			}
+			c.contains(slices.Collect(c.node.Ledger().View().History())[0].After, want)
+			result, err := c.Change(c.t.Context(), "root", change)
+			if err != nil || len(result.Changes) != 1 {
+				c.t.Fatalf("the repeated reset returns %+v, %v", result, err)
+			}
+			c.contains(result.Changes[0].Before, "banned until")
+		})
+	}
 }

@@ -3,14 +3,17 @@ package spendguard
 import (
 	"context"
 	"errors"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster"
+	"github.com/noriahq/noria/cluster/caller"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/lease"
+	"github.com/noriahq/noria/cluster/ledger"
 	"github.com/noriahq/noria/internal/admit"
 	"github.com/noriahq/noria/internal/failure"
 )
@@ -82,5 +85,31 @@ func TestOnlyOwnSettlementLowersSpend(t *testing.T) {
 		expectUsed(107)
 		expect(g.Reset(ctx, key), nil)
 		expectUsed(0)
+	})
+}
+
+func TestResetThatIsAbandonedAfterItsRecordSaysSo(t *testing.T) {
+	p := budgetPolicy(t)
+	synctest.Test(t, func(t *testing.T) {
+		n := clustertest.Start(t, "a").Node("a")
+		g := guardAt(t, n, p)
+		g.AllowsResets = true
+		r := bucket.Request{Key: "4$user3:ann", Limit: bucket.MustParseLimit("quota 100 per month"), Cost: 70}
+		if _, err := n.Check(t.Context(), r); err != nil {
+			t.Fatal(err)
+		}
+		history := func() []ledger.Record { return slices.Collect(n.Ledger().View().History()) }
+		err := g.Reset(caller.WithProbe(t.Context(), func(context.Context) error {
+			if len(history()) > 0 {
+				return caller.ErrGone
+			}
+			return nil
+		}), r.Key)
+		if all := history(); !errors.Is(err, caller.ErrGone) || len(all) != 2 || all[0].After != ledger.Abandoned {
+			t.Errorf("Reset returns %v, and the history is %+v", err, all)
+		}
+		if d, err := n.Peek(t.Context(), r.Key, r.Limit); err != nil || d.Remaining != 30 {
+			t.Errorf("%d remain (%v), expected 30", d.Remaining, err)
+		}
 	})
 }
