@@ -21,10 +21,6 @@ type keyWrite struct {
 	protocol.Check
 	op     protocol.Op // OpReset or OpBlock
 	holder *holder
-
-	// failure is set if a reset is applied but not durable. Unlike a block, it is not repeated then,
-	// because a new holder would erase what the key has spent since.
-	failure protocol.ReplicaFailure
 }
 
 // deliver applies w at the holder of its key, locally or with peer requests.
@@ -58,23 +54,25 @@ func (w *keyWrite) forward(ctx context.Context, budget *retryBudget) (current ui
 	h, key := w.holder, w.Request.Key
 	req := h.peers.NewRequest(w.op)
 	req.IsConditional, req.Checks = true, append(req.Checks, w.Check)
-	if err = h.forwarder.forwardToHolder(ctx, req, w.Partition, budget); err != nil && !errors.Is(err, errLocalHolder) {
+	err = h.forwarder.forwardToHolder(ctx, req, w.Partition, budget)
+	if err != nil && !errors.Is(err, errLocalHolder) {
 		h.denials.Invalidate(h.self.now(), key)
 		return 0, err // the transport may still use the request
 	}
-	current, w.failure = req.Response.CurrentVersion(0), req.Response.Failure
-	h.peers.ReleaseRequest(req)
-	if err == nil && current == 0 && w.op == protocol.OpReset {
-		h.awaitInvalidation(ctx, h.invalidateDenials(w.Partition, key)) // the holder also drops the denials, but does not wait
+	defer h.peers.ReleaseRequest(req)
+	current = req.Response.CurrentVersion(0)
+	if err != nil || current != 0 || w.op == protocol.OpBlock {
+		return current, err
 	}
-	return current, err
+	err = resetError(ctx, w.Partition, req.Response.Failure)
+	h.awaitInvalidation(ctx, h.invalidateDenials(w.Partition, key)) // the holder also drops the denials, but does not wait
+	return 0, err
 }
 
 // applyLocal is forward for this node. It returns store.ErrMoved if w must be retried, here or at the
 // next holder.
 func (w *keyWrite) applyLocal(ctx context.Context, end bucket.Instant) (current uint64, err error) {
 	h, now := w.holder, w.holder.self.now()
-	w.failure = protocol.NoFailure
 	if !h.driver.Decides(now) {
 		return 0, store.ErrMoved
 	}
@@ -85,8 +83,11 @@ func (w *keyWrite) applyLocal(ctx context.Context, end bucket.Instant) (current 
 	if dropped != nil {
 		defer h.awaitInvalidation(ctx, dropped)
 	}
-	w.failure = h.replicateAll(ctx, []replica{{part: w.Partition, op: w.op, req: &w.Request, d: new(bucket.Decision), end: end}})
-	if w.failure != protocol.NoFailure && w.op == protocol.OpBlock {
+	failure := h.replicateAll(ctx, []replica{{part: w.Partition, op: w.op, req: &w.Request, d: new(bucket.Decision), end: end}})
+	switch {
+	case w.op == protocol.OpReset:
+		return 0, resetError(ctx, w.Partition, failure)
+	case failure != protocol.NoFailure:
 		return 0, store.ErrMoved
 	}
 	return 0, nil

@@ -35,12 +35,11 @@ func (n *Node) Reset(ctx context.Context, key string) (err error) {
 		op: protocol.OpReset, holder: &n.holder,
 		Partition: v.Table.Partition(ring.Hash(key)), Request: bucket.Request{Key: key, Durability: bucket.Sync},
 	}
-	if err := w.deliver(ctx); err != nil {
-		return err
-	}
-	return resetError(ctx, w.Partition, w.failure)
+	return w.deliver(ctx)
 }
 
+// resetError returns the result of an applied reset. Unlike a block, it is not repeated if replication
+// fails, because a new holder would erase what the key has spent since.
 func resetError(ctx context.Context, p ring.Partition, failure protocol.ReplicaFailure) error {
 	switch {
 	case failure == protocol.NoFailure:
