@@ -125,6 +125,9 @@ func (f *gatewayCluster) expectOutage() {
 		f.await(true, 0)
 		time.Sleep(time.Second)
 	}
+	if got := f.Node("g").Status().Trouble(); !strings.HasSuffix(got, "this gateway reaches no holder that has one") {
+		f.t.Errorf("Trouble = %q", got)
+	}
 }
 
 // expectRecovery expects g's outage to end one fast heartbeat after the holder's.

@@ -39,13 +39,14 @@ func (d *Driver) ownStanding(c *core.Core, now bucket.Instant) core.Standing {
 	return core.Paused
 }
 
-// record stores r, the reply to the heartbeat o. It reports whether the gateway's outage may have changed.
+// record stores r, the reply to the heartbeat o, unless a later heartbeat's reply has overtaken it.
+// It reports whether the gateway's outage may have changed.
 func (s *standings) record(now bucket.Instant, o core.Envelope, r *core.Reply) bool {
 	if was := s.last[o.To]; r.Boot != o.Boot || was.boot == o.Boot && was.sent > o.Sent {
 		return false
 	}
 	s.last[o.To] = standingReport{standing: r.Standing, boot: o.Boot, sent: o.Sent, received: now}
-	return s.isInDoubt || r.Standing > core.Deciding
+	return s.isInDoubt || r.Standing == core.Paused || r.Standing == core.NoQuorum
 }
 
 // update returns the gateway's own standing: Deciding while a holder decides, Paused while one that
