@@ -3,6 +3,7 @@ package noria_test
 import (
 	"errors"
 	"log/slog"
+	"net"
 	"syscall"
 	"testing"
 	"time"
@@ -53,5 +54,26 @@ func TestSecondStartTakesPort(t *testing.T) {
 	case <-second.Done():
 		t.Error("a node that was ready has been closed")
 	default:
+	}
+}
+
+// A node on a fallback port would take the seed's port, and the two would then form a cluster.
+func TestSecondStartReplacesFallbackNode(t *testing.T) {
+	testtier.Realtime(t)
+	silent, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer silent.Close()
+	c := noria.Config{Join: []string{silent.Addr().String()}, StartWait: 2 * time.Second, Logger: slog.New(slog.DiscardHandler)}
+	first, err := noria.Start(t.Context(), c)
+	defer first.Close()
+	if !errors.Is(err, cluster.ErrNoSeed) {
+		t.Fatalf("Start = %v, want ErrNoSeed", err)
+	}
+	second, _ := noria.Start(t.Context(), c) // it fails likewise
+	defer second.Close()
+	if err := first.Err(); !errors.Is(err, noria.ErrStopped) {
+		t.Errorf("the first Fleet's Err = %v, want ErrStopped", err)
 	}
 }

@@ -55,6 +55,7 @@ func TestCloseServesPendingJoin(t *testing.T) {
 			started := make(chan *noria.Fleet)
 			go func() { started <- p.start(hosts[1], join) }()
 			time.Sleep(stall)
+			p.net.SetDelay(hosts[0], 100*time.Millisecond) // it is still slow, so Close is ahead of the join
 			p.net.Thaw(hosts[0])
 			p.check(old.Close())
 			p.spend(<-started, "old", 1, 0)
