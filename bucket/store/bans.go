@@ -28,6 +28,7 @@ type Penalty struct {
 // A penalty is a Penalty on this node's clock.
 type penalty struct {
 	banned                    bool
+	isSyncBlock               bool // the ban is from a block that this store confirms only once a replica has it
 	bannedUntil               bucket.Instant
 	strikes                   int
 	strikesUntil, exemptUntil bucket.Instant // valid if there are strikes
@@ -134,6 +135,9 @@ func (s *Store) Block(now bucket.Instant, part int, r *bucket.Request, d time.Du
 			}
 		}
 		s.extras.mergePenalty(now, i, rec, Penalty{BannedFor: d})
+		if p := s.extras.penaltyOf(i, rec); p != nil && r.Durability == bucket.Sync {
+			p.isSyncBlock = true
+		}
 		if r.Durability != bucket.Ephemeral {
 			s.tracker.markChanged(part, rec, 0)
 		}

@@ -247,6 +247,7 @@ const (
 	holdMark         = "\x00="
 	costMark         = "\x01"
 	syncKeyID        = "\x02" // if Refunded, it lists a sync key: see Store.FreezeChanged
+	syncBlockID      = "\x03" // the same, for one with a Sync block
 )
 
 // CreditID returns the ID that deduplicates a Credit with id, distinct from that of a Take.

@@ -19,7 +19,7 @@ type idCache struct {
 	costs   idRing // for the IDs of NewCostID
 	changes idChanges
 
-	syncKeys map[int]map[string]bool // by unserved partition, the keys whose requests waited for a replica
+	syncKeys map[int]map[string]string // by unserved partition, the result of findSyncKeys
 }
 
 // An idRing is a ring buffer of entries, addressed by sequence number.
@@ -47,7 +47,7 @@ type idEntry struct {
 }
 
 func (m *idCache) init(most int, age time.Duration) {
-	m.age, m.seqs, m.syncKeys = age, make(map[idKey]uint64), make(map[int]map[string]bool)
+	m.age, m.seqs, m.syncKeys = age, make(map[idKey]uint64), make(map[int]map[string]string)
 	m.plain = idRing{maxLen: most, last: make(map[int]uint64)}
 	m.costs = idRing{maxLen: max(most/costIDShare, 1), last: make(map[int]uint64)}
 	m.changes.init()

@@ -21,6 +21,11 @@ type ChargedID struct {
 	Refunded bool
 }
 
+// IsSyncBlock reports whether c lists a sync key that has a Sync block: see Store.FreezeChanged.
+func (c *ChargedID) IsSyncBlock() bool { return c.Refunded && c.ID == syncBlockID }
+
+func (c *ChargedID) listsSyncKey() bool { return c.Refunded && c.ID == syncKeyID || c.IsSyncBlock() }
+
 // A Store remembers one ID of NewCostID for every costIDShare other IDs.
 const costIDShare = 4
 
@@ -41,7 +46,7 @@ func (s *Store) ExportIDs(now bucket.Instant, part int) []ChargedID {
 	}
 	slices.Reverse(ids)
 	for _, key := range slices.Sorted(maps.Keys(m.syncKeys[part])) {
-		ids = append(ids, ChargedID{Key: key, ID: syncKeyID, Refunded: true})
+		ids = append(ids, ChargedID{Key: key, ID: m.syncKeys[part][key], Refunded: true})
 	}
 	return ids
 }
@@ -52,15 +57,16 @@ func needsConfirmation(r *bucket.Request) bool {
 }
 
 // findSyncKeys returns the keys of a frozen partition that have a request ID or reservation with
-// needsConfirmation. These are its sync keys: see FreezeChanged.
-func (s *Store) findSyncKeys(part int) map[string]bool {
-	keys, sh := map[string]bool{}, s.table.shardOf(part)
+// needsConfirmation, or a Sync block. These are its sync keys: see FreezeChanged. The values are the
+// IDs that list them.
+func (s *Store) findSyncKeys(part int) map[string]string {
+	keys, sh := map[string]string{}, s.table.shardOf(part)
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
 	if all := s.reservations.byShard[s.table.shardIndex(part)]; all != nil {
 		for at, k := range all.byKey {
 			if k.isSync && at.number == s.table.numberOf(part) {
-				keys[at.key] = true
+				keys[at.key] = syncKeyID
 			}
 		}
 	}
@@ -69,15 +75,22 @@ func (s *Store) findSyncKeys(part int) map[string]bool {
 	for _, r := range []*idRing{&s.ids.plain, &s.ids.costs} {
 		r.each(part, func(c *idEntry) {
 			if c.isSync {
-				keys[c.k.key] = true
+				keys[c.k.key] = syncKeyID
 			}
 		})
+	}
+	if s.extras.bans.penalties.Load() > 0 {
+		for _, r := range sh.recordsOf(s.table.numberOf(part), s.table.width) {
+			if p := s.extras.penaltyOf(s.table.shardIndex(part), r); p.isBanned() && p.isSyncBlock {
+				keys[strings.Clone(r.key())] = syncBlockID
+			}
+		}
 	}
 	return keys
 }
 
-// inheritSyncKeys replaces a partition's list of sync keys by marks on their request IDs and
-// reservations. Those may be unconfirmed, and must be listed again if s stops before they end.
+// inheritSyncKeys replaces a partition's list of sync keys by marks on their request IDs,
+// reservations and blocks. Those may be unconfirmed, and must be listed again if s stops before they end.
 func (s *Store) inheritSyncKeys(part int) {
 	keys := s.ids.takeSyncKeys(part)
 	if len(keys) == 0 {
@@ -86,6 +99,11 @@ func (s *Store) inheritSyncKeys(part int) {
 	sh := s.table.shardOf(part)
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
+	for key, id := range keys {
+		if p := s.extras.penaltyOf(s.table.shardIndex(part), s.table.find(part, key)); p != nil && id == syncBlockID {
+			p.isSyncBlock = true
+		}
+	}
 	if all := s.reservations.byShard[s.table.shardIndex(part)]; all != nil {
 		for key := range keys {
 			if k := all.byKey[shardKey{s.table.numberOf(part), key}]; k != nil {
@@ -96,7 +114,7 @@ func (s *Store) inheritSyncKeys(part int) {
 }
 
 // takeSyncKeys removes the list of a partition's sync keys, and marks their request IDs.
-func (m *idCache) takeSyncKeys(part int) map[string]bool {
+func (m *idCache) takeSyncKeys(part int) map[string]string {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	keys := m.syncKeys[part]
@@ -105,12 +123,12 @@ func (m *idCache) takeSyncKeys(part int) map[string]bool {
 	}
 	delete(m.syncKeys, part)
 	for _, r := range []*idRing{&m.plain, &m.costs} {
-		r.each(part, func(c *idEntry) { c.isSync = c.isSync || keys[c.k.key] })
+		r.each(part, func(c *idEntry) { c.isSync = c.isSync || keys[c.k.key] != "" })
 	}
 	return keys
 }
 
-func (m *idCache) setSyncKeys(part int, keys map[string]bool) {
+func (m *idCache) setSyncKeys(part int, keys map[string]string) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if len(keys) == 0 {
@@ -131,7 +149,7 @@ func (s *Store) ImportIDs(now bucket.Instant, part int, ids []ChargedID) error {
 	}
 	var first error
 	for i := range ids {
-		if ids[i].Refunded && ids[i].ID == syncKeyID && s.Held(part) {
+		if ids[i].listsSyncKey() && s.Held(part) {
 			continue
 		}
 		if err := s.ids.importID(now, part, &ids[i]); err != nil && first == nil {
@@ -148,11 +166,11 @@ func (m *idCache) importID(now bucket.Instant, part int, r *ChargedID) error {
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if r.Refunded && r.ID == syncKeyID {
+	if r.listsSyncKey() {
 		if m.syncKeys[part] == nil {
-			m.syncKeys[part] = map[string]bool{}
+			m.syncKeys[part] = map[string]string{}
 		}
-		m.syncKeys[part][strings.Clone(r.Key)] = true
+		m.syncKeys[part][strings.Clone(r.Key)] = strings.Clone(r.ID)
 	}
 	if r.Refunded {
 		m.remove(idKey{part, r.ID, r.Key})

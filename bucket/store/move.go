@@ -59,10 +59,10 @@ func (s *Store) Freeze(part int) { s.setFrozen(part, true) }
 // FreezeChanged is Freeze for a holder that a failover may replace, and reports whether it has
 // discarded unsent changes.
 //
-// Until Hold, ExportIDs then has one Refunded entry for each sync key: a key with a request ID or a
-// reservation that s admitted only once a replica had it. Leave these keys out of a merge with a
-// copy that descends from the replica. That copy has all their confirmed changes, and may have
-// retried or rolled back the others. The merge would keep one debt, but the IDs and rollbacks of
+// Until Hold, ExportIDs then has one Refunded entry for each sync key: a key with a request ID, a
+// reservation or a block that s confirms only once a replica has it. Leave these keys out of a merge
+// with a copy that descends from the replica. That copy has all their confirmed changes, and may
+// have retried or rolled back the others. The merge would keep one debt, but the IDs and rollbacks of
 // both. In a store that imports the entries and then holds the partition, the keys remain sync keys.
 func (s *Store) FreezeChanged(part int) bool {
 	hadChanges := s.setFrozen(part, true)

@@ -165,9 +165,16 @@ func (c *Contents) dropSucceeded(successor []store.State, dropsWindows bool) boo
 	if len(store.WithoutLineage(ahead)) < len(ahead) {
 		return false
 	}
+	isBlocked := map[string]bool{}
 	for _, r := range c.IDs {
 		if r.Refunded {
-			isSync[r.Key] = true
+			isSync[r.Key], isBlocked[r.Key] = true, isBlocked[r.Key] || r.IsSyncBlock()
+		}
+	}
+	c.States = slices.Clone(c.States)
+	for i := range c.States {
+		if st := &c.States[i]; isBlocked[st.Key] { // successor has the block if it was confirmed, unless a reset has lifted it
+			st.Penalty.BannedFor = 0
 		}
 	}
 	return c.dropKeys(isSync, func(st *store.State) bool { return dropsWindows && st.Steps != "" && theirs[st.Key].Steps != "" })

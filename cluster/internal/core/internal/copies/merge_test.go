@@ -1,6 +1,7 @@
 package copies
 
 import (
+	"errors"
 	"slices"
 	"strings"
 	"testing"
@@ -290,5 +291,33 @@ func TestMergeAcrossErasRecordsAncestors(t *testing.T) {
 		if !slices.Equal(s.Ancestors, c.want) {
 			t.Errorf("%s: got %v, want %v", name, s.Ancestors, c.want)
 		}
+	}
+}
+
+// A sync block that the successor lacks was never confirmed, or has been lifted since.
+func TestFencedCopyDropsSyncBlock(t *testing.T) {
+	fenced := own(era1, Final)
+	fenced.WasFenced = true
+	for _, isInherited := range []bool{false, true} {
+		eachOrder(t, floor{}, func() (a, b *Stored[uint64]) {
+			s := newStore(t, 1)
+			for key, durability := range map[string]bucket.Durability{"async": bucket.Async, "sync": bucket.Sync} {
+				r := bucket.Request{Key: key, Limit: bucket.Limit{Burst: 5}, Durability: durability}
+				if err := s.Block(now, 0, &r, time.Hour); err != nil {
+					t.Fatal(err)
+				}
+			}
+			s.FreezeChanged(0)
+			if isInherited {
+				states, ids := s.Export(now, 0), s.ExportIDs(now, 0)
+				s.Drop(0)
+				if err := errors.Join(s.Import(now, 0, states), s.ImportIDs(now, 0, ids)); err != nil {
+					t.Fatal(err)
+				}
+				s.Hold(0)
+				s.FreezeChanged(0)
+			}
+			return s.as(fenced), newStore(t, 1).as(replica(era1+1, 5, 9))
+		}, expectKeys(t, "ban of async"))
 	}
 }
