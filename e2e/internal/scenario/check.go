@@ -68,6 +68,12 @@ func Check(h *History) []Violation {
 	for _, e := range h.Events {
 		c.checkEvent(e)
 	}
+	for _, r := range h.Races {
+		c.checkRace(r)
+	}
+	for _, v := range h.Verdicts {
+		c.checkReadiness(v)
+	}
 	slices.SortStableFunc(c.violations, func(a, b Violation) int { return cmp.Compare(a.At, b.At) })
 	return c.violations
 }
@@ -110,13 +116,12 @@ func (c *checker) checkResponse(call *Call) {
 		c.report(TimeBound, call.to, "no response within %v: %v", bound, call)
 	}
 	isUnsettled := call.IsSettlement && errors.Is(call.Err, protocol.ErrPeerLost)
-	isDegraded := slices.ContainsFunc(call.Decisions, func(d bucket.Decision) bool { return d.Degraded })
 	switch {
 	case call.Err != nil && !isUnsettled:
 		c.report(FalseRejection, call.to, "%v", call)
 	case (isUnsettled || call.isRejectedDegraded() && c.fits(call)) && !c.mayBeRejected(call):
 		c.report(FalseRejection, call.to, "rejected without a holder, although a quorum is running: %v", call)
-	case isDegraded && !c.mayAwaitRefund(nil, call) && c.fits(call):
+	case call.isDegraded() && !c.mayAwaitRefund(nil, call) && c.fits(call):
 		c.report(FalseRejection, call.to, "degraded, although no fault touched its nodes: %v", call)
 	}
 }

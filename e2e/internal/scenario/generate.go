@@ -17,12 +17,19 @@ const (
 // Every fifth seed has releases that go wrong instead.
 func Generate(seed uint64) Script {
 	g := &generator{rng: rand.New(rand.NewPCG(seed, 0))}
+	situations := rand.New(rand.NewPCG(seed, 1)) // separate, so that a new situation changes no episode
 	g.DNS = g.chance(2)
 	g.Latency = time.Duration(oneOf(g.rng, 250, 250, 1000, 5000)) * time.Microsecond
 	if seed%deploymentShare == 0 {
 		g.deployments()
-		return g.Script
+	} else {
+		g.episodes(seed, situations)
 	}
+	g.drawFrom(situations, g.addRaces)
+	return g.Script
+}
+
+func (g *generator) episodes(seed uint64, situations *rand.Rand) {
 	size := minNodes + oneOf(g.rng, 0, 0, 1, 2)
 	episodes := []func(){g.scaleUp, g.scaleDown, g.rollOut, g.restart, g.crash, g.loseHost, g.partition, g.churn}
 	switch seed % 3 {
@@ -42,8 +49,7 @@ func Generate(seed uint64) Script {
 	if g.DNS {
 		episodes = append(episodes, g.flapDNS)
 	}
-	g.start(g.newNames(size)...)
-	g.emit(Settle)
+	g.drawFrom(situations, func() { g.open(g.newNames(size)) })
 	for range episodesPerScript {
 		if len(g.live) < minNodes {
 			g.start(g.newNames(minNodes - len(g.live))...)
@@ -57,7 +63,6 @@ func Generate(seed uint64) Script {
 		}
 		g.emit(Settle)
 	}
-	return g.Script
 }
 
 type generator struct {
@@ -65,6 +70,13 @@ type generator struct {
 	rng   *rand.Rand
 	live  []string // oldest first
 	named int
+}
+
+// drawFrom calls generate with another source of random choices.
+func (g *generator) drawFrom(rng *rand.Rand, generate func()) {
+	g.rng, rng = rng, g.rng
+	generate()
+	g.rng = rng
 }
 
 func (g *generator) scaleUp() {

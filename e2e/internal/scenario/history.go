@@ -16,6 +16,9 @@ type History struct {
 	Events []Event // in order
 	Calls  []Call  // in the order of their responses
 
+	Races    []*Race
+	Verdicts []*Verdict
+
 	Nodes      []string               // the elements of a nodeSet
 	Placements map[string][]Placement // by key, in order
 }
@@ -83,6 +86,10 @@ func (c *Call) id() string { return c.Requests[0].ID }
 func (c *Call) attempts() span { return span{c.Began, c.to} }
 
 func (c *Call) isAdmitted() bool { return c.Decisions != nil && c.Decisions.Allowed() }
+
+func (c *Call) isDegraded() bool {
+	return slices.ContainsFunc(c.Decisions, func(d bucket.Decision) bool { return d.Degraded })
+}
 
 func (c *Call) isRejectedDegraded() bool {
 	return slices.ContainsFunc(c.Decisions, func(d bucket.Decision) bool { return !d.Allowed && d.Degraded })

@@ -71,7 +71,9 @@ type load struct {
 	began       time.Time
 	rng         *rand.Rand
 	followUpRNG *rand.Rand // separate, so that the first attempts do not depend on responses
+	raceRNG     *rand.Rand
 	classes     [][]bucket.Request
+	races       []*Race
 	lastID      int
 	pending     sync.WaitGroup
 	waited      chan struct{} // signaled by a response that was late
@@ -84,7 +86,7 @@ type load struct {
 func newLoad() *load {
 	return &load{
 		began: time.Now(), classes: keyClasses(), waited: make(chan struct{}, 1),
-		rng: rand.New(rand.NewPCG(1, 1)), followUpRNG: rand.New(rand.NewPCG(1, 2)),
+		rng: rand.New(rand.NewPCG(1, 1)), followUpRNG: rand.New(rand.NewPCG(1, 2)), raceRNG: rand.New(rand.NewPCG(1, 3)),
 	}
 }
 

@@ -63,6 +63,7 @@ type member struct {
 
 	isVoter               bool
 	isGateway             bool // with auto roles, and not promoted since it started
+	isPassive             bool // it has the role gateway, so it never holds
 	hasJoined             bool // it has shared a ring with holders
 	hasFiles              bool // of a voter
 	isLeaving             bool // alive, and told to stop
@@ -205,12 +206,15 @@ func (m *model) onNodeEvent(e Event) {
 
 func (m *model) onStart(e Event, n *member) {
 	// "A node without state files finds no holder at startup and bootstraps a cluster."
-	findsHolder := m.count(func(o *member) bool { return o.isAlive && (o.isVoter || o.isGateway) && o.isListed && !o.isCutOff }) > 0
-	if !n.hasFiles && !findsHolder && m.count(func(o *member) bool { return o.isVoter }) > 0 {
+	findsHolder := m.count(func(o *member) bool { return o.isAlive && (o.isVoter || o.isCandidate()) && o.isListed && !o.isCutOff }) > 0
+	if !hasGatewayRole(e.Node) && !n.hasFiles && !findsHolder && m.count(func(o *member) bool { return o.isVoter }) > 0 {
 		m.splitBrains = append(m.splitBrains, span{e.At, forever})
 	}
 	*n = member{startedAt: e.At, isAlive: true, isListed: true, isVoter: n.isVoter, hasFiles: n.hasFiles, outage: n.outage, votesUntil: forever}
-	if m.Auto > 0 { // a voter that restarts as a gateway counts for a while, but cannot vote
+	n.isPassive = hasGatewayRole(e.Node)
+	if n.isPassive {
+		n.isGateway = true
+	} else if m.Auto > 0 { // a voter that restarts as a gateway counts for a while, but cannot vote
 		n.isGateway, n.votesUntil = true, e.At+detectionTime
 	}
 	m.endFaults(e, Kill, Vanish, Stop, Partition)
@@ -228,7 +232,7 @@ func (m *model) endSplitBrains(reconnected time.Duration) {
 
 // onIsolated applies the same rule to a candidate that has yet to find a holder, because none is running.
 func (m *model) onIsolated(e Event, n *member) {
-	if e.Verb != Slow && n.isGateway && m.count((*member).isHolder) == 0 {
+	if e.Verb != Slow && n.isCandidate() && m.count((*member).isHolder) == 0 {
 		m.splitBrains = append(m.splitBrains, span{e.At, m.next(e.At, is(Resume, Heal)) + mergeTime})
 	}
 }
@@ -359,7 +363,10 @@ func (m *model) hasQuorum(n *member, responds func(*member) bool) bool {
 
 func (n *member) isHolder() bool { return n.isAlive && n.isVoter && !n.isGateway }
 
-func (n *member) isStaying() bool { return n.isAlive && !n.isLeaving }
+func (n *member) isCandidate() bool { return n.isGateway && !n.isPassive }
+
+// isStaying reports whether n could take a leaver's keys.
+func (n *member) isStaying() bool { return n.isAlive && !n.isLeaving && !n.isPassive }
 
 func (m *model) count(matches func(*member) bool) (count int) {
 	for _, n := range m.members {

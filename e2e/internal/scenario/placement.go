@@ -32,10 +32,12 @@ type keySample struct {
 	debt      int64
 }
 
-func partitionOf(key string) ring.Partition {
+func partitionOf(key string) ring.Partition { return emptyTable().Partition(ring.Hash(key)) }
+
+func emptyTable() *ring.Table {
 	builder, _ := ring.NewBuilder(ring.Params{Partitions: partitions}) // the parameters are valid
 	table, _ := builder.Table(nil)
-	return table.Partition(ring.Hash(key))
+	return table
 }
 
 // sample records the placement of every key.

@@ -44,6 +44,30 @@ var plantedBugs = map[string][]edit{
 		{"cluster/internal/election/election.go", "e.observeVoters(voters)", ""},
 		{"cluster/internal/driver/outage.go", "max(start, o.fencedAt)", "start"},
 	},
+	"gateway-counts-voters": {
+		{"cluster/internal/driver/standings.go", "hasReported && r.standing == core.Unreported", "hasReported"},
+	},
+	"late-reset-applies": {
+		{"cluster/keywrite.go", "IsConditional: isConditional", "IsConditional: false"},
+	},
+	"unconfirmed-block-returns": {
+		{"bucket/store/ids.go", "p.isBanned() && p.isSyncBlock", "p.isBanned() && false"},
+	},
+	"retry-repeats-round": {
+		{"bucket/store/expired.go", "rs.lapse(i, res)", "rs.remove(i, res)"},
+		{"bucket/store/reservations.go", "rs.extras.refunds.lastRound(part, r) + 1", "1"},
+	},
+}
+
+// pinnedSeeds open with the situation that a planted bug needs, so they find it in any goroutine order.
+var pinnedSeeds = map[string]struct {
+	seed uint64
+	rule Rule
+}{
+	"gateway-counts-voters":     {39, Readiness},
+	"late-reset-applies":        {8, ForgottenSpend},
+	"unconfirmed-block-returns": {87, FalseRejection},
+	"retry-repeats-round":       {19, OverAdmission},
 }
 
 func TestPlantedBugsApply(t *testing.T) {
@@ -52,17 +76,20 @@ func TestPlantedBugsApply(t *testing.T) {
 	}
 }
 
-// The search pins no seed, so it survives changes to the generator, and unlucky goroutine orders.
+// Without a pinned seed, the search survives changes to the generator, and unlucky goroutine orders.
 func TestGeneratedScriptsFindPlantedBugs(t *testing.T) {
 	testtier.Long(t)
 	for name, edits := range plantedBugs {
 		t.Run(name, func(t *testing.T) {
-			count := 1000
-			if strings.HasPrefix(name, "fault-") {
+			first, count := uint64(1), 1000
+			pin, isPinned := pinnedSeeds[name]
+			if isPinned {
+				first, count = pin.seed, 1
+			} else if strings.HasPrefix(name, "fault-") {
 				count = gateSeeds
 			}
 			search := exec.Command("go", "test", "-vet=off", "-count=1", "-timeout=30m", "-failfast", "-overlay", writeOverlay(t, edits),
-				"-run=^TestGeneratedScripts$", ".", fmt.Sprint("-seeds=", count), "-reduce=0")
+				"-run=^TestGeneratedScripts$", ".", fmt.Sprint("-from=", first), fmt.Sprint("-seeds=", count), "-reduce=0")
 			search.Env = append(os.Environ(), "TEST_TIER=slow")
 			out, _ := search.CombinedOutput()
 			found := regexp.MustCompile(`FAIL: TestGeneratedScripts/(\d+).*\n.* violations in .*\n\s*(.*)`).FindSubmatch(out)
@@ -70,6 +97,9 @@ func TestGeneratedScriptsFindPlantedBugs(t *testing.T) {
 				t.Fatalf("no script finds the bug:\n%s", out)
 			}
 			t.Logf("seed %s: %s", found[1], found[2])
+			if !strings.Contains(string(found[2]), string(pin.rule)) {
+				t.Errorf("expected the rule %s", pin.rule)
+			}
 			seed, _ := strconv.ParseUint(string(found[1]), 10, 64)
 			if violations := Check(Run(t, Generate(seed), logger(t))); len(violations) > 0 {
 				t.Errorf("seed %d fails without the bug too: %v", seed, violations[0])

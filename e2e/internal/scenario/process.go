@@ -4,11 +4,13 @@ import (
 	"context"
 	"errors"
 	"net"
+	"net/http"
 	"sync"
 	"time"
 
 	"github.com/noriahq/noria/cluster"
 	"github.com/noriahq/noria/cluster/clustertest"
+	"github.com/noriahq/noria/transport/api"
 	"github.com/noriahq/noria/transport/peer"
 )
 
@@ -27,6 +29,7 @@ type process struct {
 	name, host string
 	node       *cluster.Node
 	inspector  clustertest.Inspector
+	admin      http.Handler
 	calls      sync.WaitGroup // in flight
 	cancel     context.CancelFunc
 
@@ -37,6 +40,8 @@ type process struct {
 	leaveErr error
 
 	isVoter, isPaused, isCutOff, hasVanished bool
+
+	verdict *Verdict // the latest
 
 	view     uint64    // the hash of its membership view
 	assigned []nodeSet // each key's target and heir in that view
@@ -62,7 +67,7 @@ func launch(network *clustertest.Net, host string, c cluster.Config) (*process, 
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	p := &process{
-		name: c.Name, host: host, node: node, inspector: clustertest.Inspect(node), cancel: cancel,
+		name: c.Name, host: host, node: node, inspector: clustertest.Inspect(node), admin: api.NewAdmin(node), cancel: cancel,
 		killed: make(chan struct{}), ended: make(chan struct{}),
 	}
 	go func() {

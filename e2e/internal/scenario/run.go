@@ -74,7 +74,9 @@ type runner struct {
 	load      *load
 	samples   []keySample // by key
 	isLoaded  bool        // the cluster has formed, so checks are sent
-	reached   []Verb      // the observations about the whole cluster that hold now
+	isSplit   bool        // the network partition spares the links of gateways
+	nextProbe time.Duration
+	reached   []Verb // the observations about the whole cluster that hold now
 }
 
 func (r *runner) play(s Step) error {
@@ -95,6 +97,13 @@ func (r *runner) play(s Step) error {
 		r.settle()
 	case Heal:
 		r.heal()
+	case Acquire, Reset:
+		if r.isLoaded {
+			r.load.startRaces(s.Verb, r.alive)
+		}
+	case Split:
+		r.isSplit, s.Verb = true, Partition
+		fallthrough
 	default:
 		r.sample()
 		for _, name := range s.Nodes {
@@ -179,6 +188,10 @@ func (r *runner) configure(name string) cluster.Config {
 	} else {
 		c.Seeds = r.addresses.all()
 	}
+	if hasGatewayRole(name) {
+		c.Role = cluster.RoleGateway
+		return c
+	}
 	if r.history.Auto > 0 {
 		c.Role, c.Holders, c.Embedded, c.AloneAfter = cluster.RoleAuto, r.history.Auto, true, embeddedAloneAfter
 	}
@@ -203,7 +216,9 @@ func (r *runner) resume(p *process) {
 func (r *runner) cutNetwork() {
 	hosts := map[bool][]string{}
 	for _, p := range r.latest {
-		hosts[p.isCutOff] = append(hosts[p.isCutOff], p.host)
+		if !r.isSplit || !hasGatewayRole(p.name) {
+			hosts[p.isCutOff] = append(hosts[p.isCutOff], p.host)
+		}
 	}
 	r.net.Cut(hosts[true], hosts[false])
 }
@@ -215,6 +230,7 @@ func (r *runner) heal() {
 			r.record(Heal, p.name, "")
 		}
 	}
+	r.isSplit = false
 	r.net.Heal()
 }
 
@@ -259,14 +275,15 @@ func (r *runner) finish() error {
 	}
 	r.load.pending.Wait()
 	r.load.sweep(r.alive, true)
+	r.load.readRaces(filter(r.alive, (*process).isServing))
 	r.sample()
 	return nil
 }
 
-// restoreQuorum forgets the dead members, or restarts them all if no node is left.
+// restoreQuorum forgets the dead members, or restarts them all if no holder is left.
 func (r *runner) restoreQuorum() error {
-	if len(r.alive) == 0 {
-		return r.play(Step{Verb: Start, Nodes: r.history.Nodes})
+	if !slices.ContainsFunc(r.alive, func(p *process) bool { return !hasGatewayRole(p.name) }) {
+		return r.play(Step{Verb: Start, Nodes: filter(r.history.Nodes, func(name string) bool { return !hasGatewayRole(name) })})
 	}
 	for _, p := range r.alive {
 		if missing := p.node.Status().Missing; len(missing) > 0 {
@@ -283,7 +300,7 @@ func (r *runner) close() {
 		r.kill(p)
 	}
 	r.load.pending.Wait()
-	r.history.Calls = r.load.calls
+	r.history.Calls, r.history.Races = r.load.calls, r.load.races
 	time.Sleep(3 * time.Minute) // for the last probes and dials
 }
 
@@ -298,7 +315,9 @@ func (r *runner) record(v Verb, node, detail string) {
 func (r *runner) wait(d time.Duration) {
 	for ; d > 0; d -= tick {
 		if serving := filter(r.alive, (*process).isServing); r.isLoaded && len(serving) > 0 {
+			r.probe(serving)
 			r.load.sendRandom(serving)
+			r.load.advanceRaces(serving)
 		}
 		r.advance(min(d, tick))
 	}

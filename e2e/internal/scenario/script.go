@@ -27,6 +27,11 @@ type Setup struct {
 	Latency time.Duration // one way
 }
 
+// gatewayPrefix begins the names of the nodes that have the role gateway.
+const gatewayPrefix = "gw"
+
+func hasGatewayRole(name string) bool { return strings.HasPrefix(name, gatewayPrefix) }
+
 // A Step is one command.
 type Step struct {
 	Verb     Verb
@@ -48,7 +53,10 @@ const (
 	Slow      Verb = "slow"
 	Resume    Verb = "resume"
 	Partition Verb = "partition"
+	Split     Verb = "split"
 	Heal      Verb = "heal"
+	Acquire   Verb = "acquire"
+	Reset     Verb = "reset"
 	List      Verb = "list"
 	Unlist    Verb = "unlist"
 	Wait      Verb = "wait"
@@ -88,7 +96,10 @@ func (v Verb) syntax() (syntax, bool) {
 		Slow:      {from: running | stopped, hasDuration: true},
 		Resume:    {from: started},
 		Partition: {from: running | stopped},
+		Split:     {from: running | stopped},
 		Heal:      {},
+		Acquire:   {},
+		Reset:     {},
 		List:      {from: started},
 		Unlist:    {from: started},
 		Wait:      {hasDuration: true},
@@ -176,10 +187,10 @@ func (p *parser) parseStep(verb Verb, args []string) (err error) {
 		return errors.New("too many arguments")
 	case syntax.from != 0 && len(args) == 0:
 		return errors.New("expected node names")
-	case verb == Partition && p.isPartitioned:
+	case (verb == Partition || verb == Split) && p.isPartitioned:
 		return errors.New("heal the previous partition first")
-	case verb == Partition || verb == Heal:
-		p.isPartitioned = verb == Partition
+	case verb == Partition || verb == Split || verb == Heal:
+		p.isPartitioned = verb != Heal
 	}
 	for _, name := range args {
 		if err := p.advance(name, syntax); err != nil {

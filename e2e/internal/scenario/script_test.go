@@ -45,6 +45,7 @@ func TestGeneratorUsesEveryCommand(t *testing.T) {
 	expected := map[Verb]bool{}
 	for _, v := range []Verb{
 		Start, Stop, Kill, Vanish, Wipe, Partition, Heal, List, Unlist, Wait, Idle, Ready, Drained, Settle, Pause, Slow, Resume,
+		Split, Acquire, Reset,
 	} {
 		expected[v] = true
 	}
