@@ -7,7 +7,6 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/store"
-	"github.com/noriahq/noria/cluster/caller"
 	"github.com/noriahq/noria/cluster/internal/writelog"
 	"github.com/noriahq/noria/cluster/protocol"
 )
@@ -27,7 +26,7 @@ type keyWrite struct {
 func (w *keyWrite) deliver(ctx context.Context) error {
 	h := w.holder
 	for budget := h.forwarder.newRetryBudget(ctx, h.self.now()); ; {
-		if err := caller.Confirm(ctx); err != nil {
+		if err := protocol.ConfirmCaller(ctx); err != nil {
 			return err
 		}
 		current, err := w.forward(ctx, &budget)

@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/cluster/caller"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/ledger"
 	"github.com/noriahq/noria/cluster/protocol"
@@ -117,7 +116,7 @@ func eachDelay(t *testing.T, op protocol.Op, test func(f *lateCluster, abandon f
 			withLateCluster(t, func(f *lateCluster) {
 				test(f, func(call lateCall) func() {
 					return func() {
-						if err := call(ofGoneCaller(f.t), at); !errors.Is(err, caller.ErrGone) {
+						if err := call(ofGoneCaller(f.t), at); !errors.Is(err, protocol.ErrCallerGone) {
 							f.t.Errorf("the late call returns %v, want ErrGone", err)
 						}
 					}
@@ -128,7 +127,7 @@ func eachDelay(t *testing.T, op protocol.Op, test func(f *lateCluster, abandon f
 }
 
 func ofGoneCaller(t *testing.T) context.Context {
-	return caller.WithProbe(t.Context(), func(context.Context) error { return caller.ErrGone })
+	return protocol.WithCallerProbe(t.Context(), func(context.Context) error { return protocol.ErrCallerGone })
 }
 
 func (f *lateCluster) quota(cost int64) bucket.Request {
@@ -280,8 +279,8 @@ func TestAbandonedAmendmentIsNotApplied(t *testing.T) {
 		}
 		_, err := f.Node("a").Amend(f.t.Context(), set("later"))
 		must(f.t, err)
-		_, err = f.Node("c").Amend(caller.Outlive(ofGoneCaller(f.t)), set("abandoned"))
-		if e, _ := f.Node("c").Ledger().View().Get("o"); e.Value != "later" || !errors.Is(err, caller.ErrGone) {
+		_, err = f.Node("c").Amend(protocol.OutliveCaller(ofGoneCaller(f.t)), set("abandoned"))
+		if e, _ := f.Node("c").Ledger().View().Get("o"); e.Value != "later" || !errors.Is(err, protocol.ErrCallerGone) {
 			f.t.Errorf("the value is %q after the error %v, want the later one and ErrGone", e.Value, err)
 		}
 	})

@@ -20,7 +20,7 @@ func (n *Node) Ledger() *ledger.Map {
 // Amend atomically applies the change that plan computes from the current ledger, or returns plan's
 // error. Calls are serialized. An empty Amendment sends nothing, and its Receipt lists no missing
 // member. Each record is logged locally, and the first ten become events. Nothing is applied if
-// the caller has left by then, because the change could replace a later one: see caller.Confirm.
+// the caller has left by then, because the change could replace a later one: see protocol.ConfirmCaller.
 //
 // Amend returns once all members have the change (on disk, with Config.StateDir), or after a second.
 // Other errors wrap ErrNotReady (plan was not called), ErrNotSaved or ledger.ErrFull, or come from

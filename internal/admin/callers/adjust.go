@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/cluster/caller"
 	"github.com/noriahq/noria/cluster/ledger"
+	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/internal/admit/override"
 	"github.com/noriahq/noria/internal/policy/strict"
 )
@@ -147,7 +147,7 @@ func (a *adjustment) run(ctx context.Context, service *Service, s *step) (Change
 	}
 	if !isConfirmed {
 		if err = a.apply(ctx, service.config.Node); err == nil {
-			_, err = service.config.Node.Amend(caller.Detach(ctx), func(now time.Time, _ ledger.View) (ledger.Amendment, error) {
+			_, err = service.config.Node.Amend(protocol.DetachCaller(ctx), func(now time.Time, _ ledger.View) (ledger.Amendment, error) {
 				return a.amendment(now, a.amount+confirmedMark), nil
 			})
 		}

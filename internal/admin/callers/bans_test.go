@@ -12,9 +12,9 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
-	"github.com/noriahq/noria/cluster/caller"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/ledger"
+	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/internal/admin/callers"
 	"github.com/noriahq/noria/internal/admit"
 	"github.com/noriahq/noria/internal/policy"
@@ -210,15 +210,15 @@ func TestAbandonedResetKeepsBlock(t *testing.T) {
 				c.t.Fatal(err)
 			}
 			left := confirmations
-			ctx := caller.WithProbe(c.t.Context(), func(context.Context) error {
+			ctx := protocol.WithCallerProbe(c.t.Context(), func(context.Context) error {
 				left--
 				if left < 0 {
-					return caller.ErrGone
+					return protocol.ErrCallerGone
 				}
 				return nil
 			})
 			change.Action, change.Until = callers.Reset, ""
-			if _, err := c.Change(caller.Outlive(ctx), "root", change); err == nil {
+			if _, err := c.Change(protocol.OutliveCaller(ctx), "root", change); err == nil {
 				c.t.Error("the abandoned reset succeeds")
 			}
 			c.contains(slices.Collect(c.node.Ledger().View().History())[0].After, want)

@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/noriahq/noria/cluster/caller"
 	"github.com/noriahq/noria/cluster/ledger"
+	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/internal/admit/override"
 )
 
@@ -57,7 +57,7 @@ func (s *Service) Change(ctx context.Context, who string, changes ...Change) (Ch
 
 // recordAbandoned corrects the history if the resets and blocks among steps stopped because their caller left.
 func (s *Service) recordAbandoned(ctx context.Context, who string, steps []step) {
-	if caller.Confirm(ctx) == nil {
+	if protocol.ConfirmCaller(ctx) == nil {
 		return
 	}
 	var a ledger.Amendment
@@ -69,7 +69,7 @@ func (s *Service) recordAbandoned(ctx context.Context, who string, steps []step)
 		}
 	}
 	// The node logs a ledger that it cannot write, and nobody else is left to tell.
-	_, _ = s.amend(caller.Detach(ctx), who, func(time.Time, ledger.View) (ledger.Amendment, error) { return a, nil })
+	_, _ = s.amend(protocol.DetachCaller(ctx), who, func(time.Time, ledger.View) (ledger.Amendment, error) { return a, nil })
 }
 
 func withChangeNumber(err error, i, changes int) error {

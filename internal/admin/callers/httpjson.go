@@ -16,7 +16,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/noriahq/noria/cluster/caller"
+	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/internal/failure"
 	"github.com/noriahq/noria/internal/policy/strict"
 	"github.com/noriahq/noria/internal/port/presence"
@@ -56,7 +56,7 @@ func changeHandler[Q, A any](s router, change func(ctx context.Context, who stri
 			return
 		}
 		// a disconnect stops only the steps that could undo a later change
-		ctx, cancel := context.WithTimeout(caller.Outlive(presence.OfHTTP(r)), requestTimeout)
+		ctx, cancel := context.WithTimeout(protocol.OutliveCaller(presence.OfHTTP(r)), requestTimeout)
 		defer cancel()
 		a, err := change(ctx, sender.Name, q)
 		s.respond(w, r, a, err)

@@ -1,4 +1,4 @@
-// Package presence lets caller.Confirm see a disconnect or a cancellation that the kernel has received,
+// Package presence lets protocol.ConfirmCaller see a disconnect or a cancellation that the kernel has received,
 // but the server has not read yet. After a stall, it is queued right behind its request.
 //
 // Wrap a port with Listener, and pass the result of OfHTTP or OfGRPC to operations that can undo others.
@@ -14,8 +14,8 @@ import (
 
 	"google.golang.org/grpc/peer"
 
-	"github.com/noriahq/noria/cluster/caller"
 	"github.com/noriahq/noria/cluster/clock"
+	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/internal/port/socket"
 )
 
@@ -28,14 +28,14 @@ func OfHTTP(r *http.Request) context.Context {
 	case r.ProtoMajor == 1:
 		return OfConn(r.Context(), at.conn)
 	}
-	return caller.WithProbe(r.Context(), at.conn.awaitReader)
+	return protocol.WithCallerProbe(r.Context(), at.conn.awaitReader)
 }
 
 // OfGRPC returns ctx with a probe of its connection, or unchanged if it is not that of a gRPC call.
 func OfGRPC(ctx context.Context) context.Context {
 	if p, ok := peer.FromContext(ctx); ok {
 		if at, ok := p.LocalAddr.(localAddr); ok {
-			return caller.WithProbe(ctx, at.conn.awaitReader)
+			return protocol.WithCallerProbe(ctx, at.conn.awaitReader)
 		}
 	}
 	return ctx
@@ -44,9 +44,9 @@ func OfGRPC(ctx context.Context) context.Context {
 // OfConn returns ctx with a probe of c, whose client can cancel a request only by closing it. c need not
 // come from a Listener.
 func OfConn(ctx context.Context, c net.Conn) context.Context {
-	return caller.WithProbe(ctx, func(context.Context) error {
+	return protocol.WithCallerProbe(ctx, func(context.Context) error {
 		if _, isClosed := socket.Received(c); isClosed {
-			return caller.ErrGone
+			return protocol.ErrCallerGone
 		}
 		return nil
 	})
@@ -97,7 +97,7 @@ const (
 func (c *conn) awaitReader(ctx context.Context) error {
 	received, isClosed := socket.Received(c.Conn)
 	if isClosed {
-		return caller.ErrGone
+		return protocol.ErrCallerGone
 	}
 	ctx, cancel := context.WithTimeout(ctx, maxWait)
 	defer cancel()

@@ -13,7 +13,7 @@ import (
 	"golang.org/x/net/http2/hpack"
 	"google.golang.org/grpc"
 
-	"github.com/noriahq/noria/cluster/caller"
+	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/internal/port/socket"
 )
 
@@ -109,12 +109,12 @@ func TestConfirmSeesWhatServerHasNotRead(t *testing.T) {
 	}{
 		{"HTTP/1 waits", serveHTTP, http1, nil, false, nil},
 		{"HTTP/1 pipelines", serveHTTP, http1, []byte("GET"), false, nil},
-		{"HTTP/1 closes", serveHTTP, http1, nil, true, caller.ErrGone},
+		{"HTTP/1 closes", serveHTTP, http1, nil, true, protocol.ErrCallerGone},
 		{"HTTP/2 waits", serveHTTP, request, nil, false, nil},
 		{"HTTP/2 cancels", serveHTTP, request, cancellation, false, context.Canceled},
 		{"gRPC waits", serveGRPC, request, nil, false, nil},
 		{"gRPC cancels", serveGRPC, request, cancellation, false, context.Canceled},
-		{"gRPC closes", serveGRPC, request, nil, true, caller.ErrGone},
+		{"gRPC closes", serveGRPC, request, nil, true, protocol.ErrCallerGone},
 	} {
 		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel()
@@ -124,7 +124,7 @@ func TestConfirmSeesWhatServerHasNotRead(t *testing.T) {
 			}
 			confirmed := make(chan error, 1)
 			stalled := stalledListener{l, len(tt.request), len(tt.request) + len(tt.rest), tt.isClosed}
-			tt.serve(t, Listener(stalled), func(ctx context.Context) { confirmed <- caller.Confirm(ctx) })
+			tt.serve(t, Listener(stalled), func(ctx context.Context) { confirmed <- protocol.ConfirmCaller(ctx) })
 			c, err := net.DialTCP("tcp", nil, l.Addr().(*net.TCPAddr))
 			if err != nil {
 				t.Fatal(err)

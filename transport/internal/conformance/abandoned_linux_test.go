@@ -17,7 +17,7 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster"
-	"github.com/noriahq/noria/cluster/caller"
+	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/internal/admit/capability"
 	"github.com/noriahq/noria/internal/port/presence"
 	"github.com/noriahq/noria/transport/api"
@@ -28,7 +28,7 @@ import (
 )
 
 // A closingPort is a listener for one connection, and its limiter. The limiter closes the connection in
-// a way that the server's reader does not notice, and reports what caller.Confirm then returns.
+// a way that the server's reader does not notice, and reports what protocol.ConfirmCaller then returns.
 type closingPort struct {
 	capability.Limiter
 	net.Listener
@@ -47,8 +47,8 @@ func (p *closingPort) Accept() (net.Conn, error) {
 func (*closingPort) Status() cluster.Status { return cluster.Status{} }
 
 func (p *closingPort) Reset(ctx context.Context, _ string) error {
-	p.confirmed <- errors.Join((<-p.accepted).CloseWrite(), caller.Confirm(ctx))
-	return caller.ErrGone
+	p.confirmed <- errors.Join((<-p.accepted).CloseWrite(), protocol.ConfirmCaller(ctx))
+	return protocol.ErrCallerGone
 }
 
 func (p *closingPort) Block(ctx context.Context, r bucket.Request, _ time.Duration) error {
@@ -144,7 +144,7 @@ func TestPortsRevealAbandonedCalls(t *testing.T) {
 			call(t, p)
 			select {
 			case err := <-p.confirmed:
-				if !errors.Is(err, caller.ErrGone) {
+				if !errors.Is(err, protocol.ErrCallerGone) {
 					t.Errorf("Confirm returns %v, want ErrGone", err)
 				}
 			case <-time.After(time.Minute):

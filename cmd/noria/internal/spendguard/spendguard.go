@@ -15,9 +15,9 @@ import (
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/keyparts"
 	"github.com/noriahq/noria/cluster"
-	"github.com/noriahq/noria/cluster/caller"
 	"github.com/noriahq/noria/cluster/lease"
 	"github.com/noriahq/noria/cluster/ledger"
+	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/cluster/schedule"
 	"github.com/noriahq/noria/internal/failure"
 	"github.com/noriahq/noria/internal/policy"
@@ -199,9 +199,9 @@ func (g *Guard) audit(ctx context.Context, key, action, after string, do func() 
 		return err
 	}
 	err := do()
-	if err != nil && caller.Confirm(ctx) != nil {
+	if err != nil && protocol.ConfirmCaller(ctx) != nil {
 		r.After = ledger.Abandoned
-		return errors.Join(err, g.record(caller.Detach(ctx), r))
+		return errors.Join(err, g.record(protocol.DetachCaller(ctx), r))
 	}
 	return err
 }

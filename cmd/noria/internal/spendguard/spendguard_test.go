@@ -10,10 +10,10 @@ import (
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/cluster"
-	"github.com/noriahq/noria/cluster/caller"
 	"github.com/noriahq/noria/cluster/clustertest"
 	"github.com/noriahq/noria/cluster/lease"
 	"github.com/noriahq/noria/cluster/ledger"
+	"github.com/noriahq/noria/cluster/protocol"
 	"github.com/noriahq/noria/internal/admit"
 	"github.com/noriahq/noria/internal/failure"
 )
@@ -99,13 +99,13 @@ func TestResetThatIsAbandonedAfterItsRecordSaysSo(t *testing.T) {
 			t.Fatal(err)
 		}
 		history := func() []ledger.Record { return slices.Collect(n.Ledger().View().History()) }
-		err := g.Reset(caller.WithProbe(t.Context(), func(context.Context) error {
+		err := g.Reset(protocol.WithCallerProbe(t.Context(), func(context.Context) error {
 			if len(history()) > 0 {
-				return caller.ErrGone
+				return protocol.ErrCallerGone
 			}
 			return nil
 		}), r.Key)
-		if all := history(); !errors.Is(err, caller.ErrGone) || len(all) != 2 || all[0].After != ledger.Abandoned {
+		if all := history(); !errors.Is(err, protocol.ErrCallerGone) || len(all) != 2 || all[0].After != ledger.Abandoned {
 			t.Errorf("Reset returns %v, and the history is %+v", err, all)
 		}
 		if d, err := n.Peek(t.Context(), r.Key, r.Limit); err != nil || d.Remaining != 30 {

@@ -1,4 +1,4 @@
-package caller
+package protocol
 
 import (
 	"context"
@@ -15,26 +15,26 @@ func (overdue) Deadline() (time.Time, bool) { return time.Now().Add(-time.Second
 func TestConfirm(t *testing.T) {
 	canceled, cancel := context.WithCancel(t.Context())
 	cancel()
-	gone := WithProbe(t.Context(), func(context.Context) error { return ErrGone })
+	gone := WithCallerProbe(t.Context(), func(context.Context) error { return ErrCallerGone })
 	lateCanceled, cancel := context.WithCancel(t.Context())
-	lateCanceled = WithProbe(lateCanceled, func(context.Context) error {
+	lateCanceled = WithCallerProbe(lateCanceled, func(context.Context) error {
 		cancel()
 		return nil
 	})
 	check := func(ctx context.Context, name string, want error) {
 		t.Helper()
-		if got := Confirm(ctx); !errors.Is(got, want) {
+		if got := ConfirmCaller(ctx); !errors.Is(got, want) {
 			t.Errorf("%s: got %v, want %v", name, got, want)
 		}
 	}
-	check(Outlive(t.Context()), "waiting", nil)
+	check(OutliveCaller(t.Context()), "waiting", nil)
 	check(canceled, "canceled", context.Canceled)
 	check(lateCanceled, "canceled during the probe", context.Canceled)
 	check(overdue{t.Context()}, "overdue", context.DeadlineExceeded)
-	check(gone, "gone", ErrGone)
-	check(Outlive(canceled), "outlived", context.Canceled)
-	check(Detach(Outlive(gone)), "detached", nil)
-	if Outlive(canceled).Err() != nil {
-		t.Error("Outlive passes on the cancellation")
+	check(gone, "gone", ErrCallerGone)
+	check(OutliveCaller(canceled), "outlived", context.Canceled)
+	check(DetachCaller(OutliveCaller(gone)), "detached", nil)
+	if OutliveCaller(canceled).Err() != nil {
+		t.Error("OutliveCaller passes on the cancellation")
 	}
 }
