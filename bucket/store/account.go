@@ -116,8 +116,12 @@ func groupByAccount(states []State) *partitionCopy {
 			}
 		}
 	}
-	slices.SortFunc(c.ids, func(a, b accountID) int { return bytes.Compare(a[:], b[:]) })
+	c.sortIDs()
 	return c
+}
+
+func (c *partitionCopy) sortIDs() {
+	slices.SortFunc(c.ids, func(a, b accountID) int { return bytes.Compare(a[:], b[:]) })
 }
 
 func (c *partitionCopy) account(id accountID) *account {
@@ -127,8 +131,9 @@ func (c *partitionCopy) account(id accountID) *account {
 	return c.accounts[id]
 }
 
-// endBranch returns the record updates that end the current branch. A key without debt loses its shares.
-func (a *account) endBranch(id accountID, present, next uint64) []State {
+// leaveBranch returns the record updates that leave the current branch for next. A key without debt
+// loses its shares.
+func (a *account) leaveBranch(id accountID, present, next uint64) []State {
 	changes := slices.SortedFunc(slices.Values(a.records), func(x, y State) int { return strings.Compare(x.Key, y.Key) })
 	for i := range changes {
 		changes[i].Debt = 0
@@ -138,11 +143,15 @@ func (a *account) endBranch(id accountID, present, next uint64) []State {
 	}
 	shares := a.allShares(present)
 	maps.DeleteFunc(shares, func(_ uint64, share int64) bool { return share == 0 })
-	shares = coalesceShares(shares, coalesceCutoff(next, shares))
+	return appendShares(changes, id, coalesceShares(shares, coalesceCutoff(next, shares)), &a.debt)
+}
+
+// appendShares appends the records of an account's shares, which have the limit and period of like.
+func appendShares(records []State, id accountID, shares map[uint64]int64, like *State) []State {
 	for _, branch := range slices.Sorted(maps.Keys(shares)) {
 		amount := shares[branch]
 		key := shareKey(id, shareID{branch: branch, isNegative: amount < 0})
-		changes = append(changes, State{Key: key, Limit: a.debt.Limit, Debt: max(amount, -amount), Left: a.debt.Left})
+		records = append(records, State{Key: key, Limit: like.Limit, Debt: max(amount, -amount), Left: like.Left})
 	}
-	return changes
+	return records
 }

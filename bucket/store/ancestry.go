@@ -51,6 +51,14 @@ func (a Ancestry) Add(now bucket.Instant, added Ancestor) error {
 	return errors.Join(err, a.store.Replace(now, a.part, forgotten))
 }
 
+// Trim keeps only the count ancestors with the highest terms. Replicas learn of it from the next export.
+func (a Ancestry) Trim(count int) {
+	all := a.All()
+	for _, old := range all[min(len(all), count):] {
+		a.store.removeLineage(a.part, []string{encodeAncestor(old).Key})
+	}
+}
+
 // WithoutLineage removes the merge metadata from states, in place: the spend per diverged copy
 // (Branch), the marks of missing spend (SetUnknown), and the Ancestry. Restore then merges the rest
 // by maximum.

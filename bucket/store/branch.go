@@ -35,7 +35,7 @@ func (s *Store) HasBranch(part int) bool { return s.BranchOf(part) != 0 }
 
 // Branch starts a new branch because another copy may have or gain spend that this one lacks.
 // Restore then adds the two. number must be below MaxQuota and unique among copies; unless it
-// exceeds the current branch, Branch does nothing. It may return ErrFull.
+// exceeds the current branch and has not ended (see Forks), Branch does nothing. It may return ErrFull.
 func (s *Store) Branch(now bucket.Instant, part int, number uint64) error {
 	present := s.BranchOf(part)
 	if number <= present {
@@ -44,12 +44,19 @@ func (s *Store) Branch(now bucket.Instant, part int, number uint64) error {
 	if !s.table.hasPartition(part) {
 		return ErrMoved
 	}
+	if present != 0 {
+		ended := s.foldEnded(now, part, nil) // a delayed change may have added a share of an ended branch
+		if ended.resolve(number) != number {
+			return nil
+		}
+		present = ended.resolve(present)
+	}
 	var records []State
 	if present = max(present, Trunk); number > present {
 		s.reservations.markSettledOn(part, present)
 		c := groupByAccount(s.Export(now, part))
 		for _, id := range c.ids {
-			records = append(records, c.accounts[id].endBranch(id, present, number)...)
+			records = append(records, c.accounts[id].leaveBranch(id, present, number)...)
 		}
 	}
 	return s.Replace(now, part, append(records, encodeBranch(number)))
@@ -62,6 +69,11 @@ func (s *Store) Branch(now bucket.Instant, part int, number uint64) error {
 func (s *Store) Restore(now bucket.Instant, part int, states []State, reserved []Reserved) error {
 	if !s.table.hasPartition(part) {
 		return ErrMoved
+	}
+	if s.HasBranch(part) && BranchIn(states) != 0 {
+		if ended := s.foldEnded(now, part, states); len(ended) > 0 {
+			states = ended.fold(states)
+		}
 	}
 	ours, incoming := s.BranchOf(part), decodeMetadata(states...)
 	exchange := refundExchange{store: s, now: now, part: part}

@@ -254,7 +254,7 @@ func TestReplicaFollowsBranches(t *testing.T) {
 				st, _ := holder.State(0, 0, "team")
 				parcel = append(lineage.Shares(0, &st), st)
 			}
-			replica.must(replica.Follow(0, 0, append(parcel, lineage.Branch())))
+			replica.must(replica.Follow(0, 0, append(parcel, lineage.Branches()...)))
 		}
 		replica.must(replica.Branch(0, 0, branch+1))
 		replica.spend(-1, cost.Draw(t, "last cost"))

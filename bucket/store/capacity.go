@@ -25,14 +25,32 @@ type capacity struct {
 	quotas     atomic.Int64 // buckets whose spend an eviction would lose for long: see isQuota
 	internal   atomic.Int64 // metadata and last-period records, which have countNever
 	shares     atomic.Int64 // the internal records of kindShare
+	forks      atomic.Int64 // those of kindFork
+	shareRoom  atomic.Int64 // the room that shares have taken: see claimShareRoom
 	perLimit   limitSketch  // last, because it is large
 }
 
-// makeRoom counts n more keys if all fit. Internal records get room on top of MaxKeys: they are
-// never evicted, and could otherwise crowd out all rate buckets. With KeepQuotas, so do the quotas
-// beyond maxQuotas.
-func (cp *capacity) makeRoom(n int64) bool {
-	extra := cp.internal.Load()
+// claimShareRoom gives the shares as much of the quotas' room as is free. A branch must add them even
+// to a full store, and evicts nothing for them, so the rest exceed MaxKeys until keys go.
+func (cp *capacity) claimShareRoom() {
+	free := min(cp.maxQuotas()-cp.quotas.Load(), cp.maxKeys-(cp.keys.Load()-cp.internal.Load()))
+	if room := max(min(cp.shares.Load(), free), 0); room != cp.shareRoom.Load() {
+		cp.shareRoom.Store(room)
+	}
+}
+
+// countedShares returns the room that requests cannot use because of shares. Imports can, since they
+// would otherwise lose spend.
+func (cp *capacity) countedShares() int64 { return min(cp.shareRoom.Load(), cp.shares.Load()) }
+
+// makeRoom counts n more keys of requests if all fit.
+func (cp *capacity) makeRoom(n int64) bool { return cp.makeRoomBeside(cp.countedShares(), n) }
+
+// makeRoomBeside is makeRoom with that many counted shares. Other internal records get room on top of
+// MaxKeys: they are never evicted, and could otherwise crowd out all rate buckets. With KeepQuotas, so
+// do the quotas beyond maxQuotas.
+func (cp *capacity) makeRoomBeside(shares, n int64) bool {
+	extra := cp.internal.Load() - shares
 	switch {
 	case !cp.keepQuotas:
 	case cp.forcing.Load() > 0:
@@ -43,10 +61,10 @@ func (cp *capacity) makeRoom(n int64) bool {
 	return addUpTo(&cp.keys, n, cp.maxKeys+min(extra, math.MaxInt64-cp.maxKeys))
 }
 
-// makeRoomFor is makeRoom for one record of any kind. One with countNever always fits.
+// makeRoomFor is makeRoom for one imported record of any kind. One with countNever always fits.
 func (cp *capacity) makeRoomFor(key string) bool {
 	if kindOf(key).rules().count != countNever {
-		return cp.makeRoom(1)
+		return cp.makeRoomBeside(0, 1)
 	}
 	cp.keys.Add(1)
 	return true
@@ -58,10 +76,20 @@ func (cp *capacity) errNoRoom() error {
 	return fmt.Errorf("%w: no room for a new key; raise MaxKeys (--max-keys), currently %d", bucket.ErrFull, cp.maxKeys)
 }
 
+func (cp *capacity) describeQuotas() string {
+	if shares := cp.shares.Load(); shares > 0 {
+		return fmt.Sprintf("%d quotas and %d merge records", cp.quotas.Load(), shares)
+	}
+	return fmt.Sprintf("%d quotas", cp.quotas.Load())
+}
+
 func (cp *capacity) countQuota(number planNumber, key string, n int64) {
 	switch kind := kindOf(key); {
 	case kind == kindShare:
 		cp.shares.Add(n)
+		cp.internal.Add(n)
+	case kind == kindFork:
+		cp.forks.Add(n)
 		cp.internal.Add(n)
 	case kind.rules().count == countNever:
 		cp.internal.Add(n)
@@ -72,8 +100,12 @@ func (cp *capacity) countQuota(number planNumber, key string, n int64) {
 
 func (cp *capacity) maxQuotas() int64 { return cp.maxKeys - cp.maxKeys/rateShare }
 
-// hasQuotaRoom reports whether n more quotas fit. Concurrent calls may overshoot.
-func (cp *capacity) hasQuotaRoom(n int64) bool { return n == 0 || cp.quotas.Load()+n <= cp.maxQuotas() }
+// quotaRoom returns how many more quotas requests may add. Concurrent ones may overshoot.
+func (cp *capacity) quotaRoom() int64 { return cp.maxQuotas() - cp.quotas.Load() - cp.countedShares() }
+
+func (cp *capacity) hasQuotaRoom(n int64) bool { return n == 0 || n <= cp.quotaRoom() }
+
+func (cp *capacity) isFullOfQuotas() bool { return cp.quotas.Load() >= cp.maxQuotas() }
 
 func (cp *capacity) checkQuotaRoom(number planNumber, key string) error {
 	if !cp.hasQuotaRoom(1) && isQuota(cp.plans.at(number).Limit(), key) {
@@ -85,16 +117,16 @@ func (cp *capacity) checkQuotaRoom(number planNumber, key string) error {
 // isOverShare reports whether a new quota for r would take room that is kept for other limits.
 func (cp *capacity) isOverShare(number planNumber, r *bucket.Request) bool {
 	quotas := cp.quotas.Load()
-	share := keysPerFree * min(cp.maxQuotas()-quotas, math.MaxInt64/keysPerFree)
+	share := keysPerFree * min(cp.quotaRoom(), math.MaxInt64/keysPerFree)
 	return quotas >= share && (r.Durability == bucket.Sync || cp.keepQuotas) && cp.keysOf(cp.limitIDOf(number, r.Key)) >= share
 }
 
 // checkImportRoom is checkQuotaRoom for an imported key.
 func (cp *capacity) checkImportRoom(number planNumber, key string) error {
-	if cp.keepQuotas {
-		return nil
+	if !cp.keepQuotas && cp.isFullOfQuotas() && isQuota(cp.plans.at(number).Limit(), key) {
+		return errQuotaRoom
 	}
-	return cp.checkQuotaRoom(number, key)
+	return nil
 }
 
 // A limitID identifies a limit by its plan and the name that prefixes its keys, because equal

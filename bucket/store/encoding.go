@@ -6,6 +6,7 @@ import (
 	"encoding/base64"
 	"encoding/binary"
 	"hash/fnv"
+	"slices"
 	"strings"
 	"time"
 
@@ -16,7 +17,7 @@ import (
 
 // This file has the encoding of every kind of record, which recordkind.go defines. Peers and state
 // files contain these bytes, so they must never change. Parked and closing records keep a key's
-// debt under a former limit and in the last period. Shares, branches, ancestors and losses are
+// debt under a former limit and in the last period. The kinds from share on are
 // metadata for merging diverged copies. Integers are big-endian, and sizes in bytes are in
 // parentheses.
 //
@@ -27,12 +28,15 @@ import (
 //	closing   ff period(8) fc end(8) stem            the debt when the period ended
 //	share     fd accountID(16) branch(8) '+' or '-'  the amount to add or subtract
 //	branch    fd "branch"                            the branch number
+//	fork      fd "fork" branch(8) parent(8) others   the deadline plus 1
+//	ended     fd "ended" ranges                      1
 //	ancestor  fd "ancestor" term(8)                  the round plus 1
 //	loss      fd "term", and fd "round"              that field of the Loss
 //
 // The period is a hash of the limit's window, and the end is in Unix seconds. The stem is the key of
 // the owner (the request key that the record belongs to) or, if that is too long, fe and its
-// SHA-256. Only its length identifies a share, so new metadata must have another length.
+// SHA-256. Each of the others is name(4) boot(8), and each range is first(8) last(8) parent(8). Only
+// its length identifies a share, so new metadata must have another length.
 
 // No marker occurs in UTF-8, so no valid request can name a record that has one.
 const (
@@ -42,6 +46,8 @@ const (
 	ownedMark    = "\xff"
 
 	branchKey      = metadataMark + "branch"
+	forkPrefix     = metadataMark + "fork"
+	endedPrefix    = metadataMark + "ended"
 	ancestorPrefix = metadataMark + "ancestor"
 	lossTermKey    = metadataMark + "term"
 	lossRoundKey   = metadataMark + "round"
@@ -53,6 +59,9 @@ const (
 	closingPrefixLen = parkedPrefixLen + len(closingMark) + 8
 	sharePrefixLen   = len(metadataMark) + len(accountID{})
 	shareKeyLen      = sharePrefixLen + 8 + 1
+	forkPrefixLen    = len(forkPrefix) + 8 + 8
+	processLen       = 4 + 8
+	endedRangeLen    = 3 * 8
 
 	maxClosingOwner = bucket.MaxKey - closingPrefixLen // bytes; a longer key gets no closing record
 )
@@ -88,6 +97,10 @@ func decodeKind(key string) recordKind {
 		return kindLoss
 	case len(key) == len(ancestorPrefix)+8 && strings.HasPrefix(key, ancestorPrefix):
 		return kindAncestor
+	case len(key) > forkPrefixLen && (len(key)-forkPrefixLen)%processLen == 0 && strings.HasPrefix(key, forkPrefix):
+		return kindFork
+	case len(key) > len(endedPrefix) && (len(key)-len(endedPrefix))%endedRangeLen == 0 && strings.HasPrefix(key, endedPrefix):
+		return kindEnded
 	}
 	return kindNewMetadata
 }
@@ -195,7 +208,7 @@ func decodeShareKey(key string) (accountID, shareID) {
 	return account, shareID{branch: decodeUint64(key[sharePrefixLen:]), isNegative: key[shareKeyLen-1] == '-'}
 }
 
-// Branches, ancestors and losses.
+// Branches, forks, ancestors and losses.
 
 // numberState returns the record that stores a number, which must be less than MaxQuota. The number
 // 0 is the same as no record.
@@ -204,6 +217,42 @@ func numberState(key string, number uint64) State {
 }
 
 func encodeBranch(branch uint64) State { return numberState(branchKey, branch) }
+
+func encodeFork(f Fork) State {
+	key := []byte(forkPrefix + encodeUint64(f.Branch) + encodeUint64(f.Parent))
+	for _, o := range f.Others {
+		key = binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint32(key, o.Name), o.Boot)
+	}
+	return numberState(string(key), f.Deadline+1)
+}
+
+func decodeFork(st *State) Fork {
+	key := st.Key[len(forkPrefix):]
+	f := Fork{Branch: decodeUint64(key), Parent: decodeUint64(key[8:]), Deadline: uint64(max(st.Debt, 1) - 1)}
+	for o := range slices.Chunk([]byte(st.Key[forkPrefixLen:]), processLen) {
+		f.Others = append(f.Others, Process{Name: binary.BigEndian.Uint32(o), Boot: binary.BigEndian.Uint64(o[4:])})
+	}
+	return f
+}
+
+func encodeEnded(all endedBranches) State {
+	key := []byte(endedPrefix)
+	for _, r := range all {
+		key = append(key, encodeUint64(r.first)+encodeUint64(r.last)+encodeUint64(r.parent)...)
+	}
+	return numberState(string(key), 1)
+}
+
+// decodeEnded omits invalid ranges.
+func decodeEnded(key string) (all endedBranches) {
+	for key = key[len(endedPrefix):]; key != ""; key = key[endedRangeLen:] {
+		r := endedRange{first: decodeUint64(key), last: decodeUint64(key[8:]), parent: decodeUint64(key[16:])}
+		if 0 < r.parent && r.parent < r.first && r.first <= r.last && r.last < bucket.MaxQuota {
+			all = append(all, r)
+		}
+	}
+	return all
+}
 
 func encodeLoss(loss Loss) []State {
 	return []State{numberState(lossTermKey, loss.Term), numberState(lossRoundKey, loss.Round)}

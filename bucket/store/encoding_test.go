@@ -53,6 +53,9 @@ func storeWithAllKinds(t *testing.T) *Store {
 		}
 	}
 	noErrors(t,
+		s.Follow(now, 0, []State{
+			encodeFork(Fork{Branch: 3, Parent: 2, Others: []Process{{Name: 5, Boot: 6}}, Deadline: 7}), encodeEnded(endedBranches{{8, 9, 3}}),
+		}),
 		AncestryOf(s, 0).Add(now, Ancestor{Term: 258, Round: 11}),
 		s.SetUnknown(now, 0, Loss{Term: 4, Round: 13}),
 		s.Follow(now, 0, []State{{Key: "\xfdlater", Limit: quota, Debt: 17}}))

@@ -51,7 +51,10 @@ func (s *Store) importWithRoom(now bucket.Instant, part int, number planNumber, 
 		sh := s.table.shardOf(part)
 		sh.mu.Lock()
 		defer sh.mu.Unlock()
-		return false, s.checkNewQuota(part, number, key)
+		if s.table.find(part, key) != nil {
+			return false, nil
+		}
+		return false, s.capacity.checkImportRoom(number, key)
 	})
 }
 
@@ -73,13 +76,13 @@ func (s *Store) evictUntil(now bucket.Instant, isImport bool, try func() (done b
 		switch {
 		case errors.Is(err, errQuotaRoom):
 			if !s.evictOne(now, true, isImport) {
-				return fmt.Errorf("%w: %w, and the %d quotas in use cannot be evicted; raise MaxKeys (--max-keys), currently %d",
-					bucket.ErrFull, err, s.capacity.quotas.Load(), s.capacity.maxKeys)
+				return fmt.Errorf("%w: %w, and the %s in use cannot be evicted; raise MaxKeys (--max-keys), currently %d",
+					bucket.ErrFull, err, s.capacity.describeQuotas(), s.capacity.maxKeys)
 			}
 		case done || err != nil:
 			return err
 		case s.evictOne(now, false, isImport):
-		case s.capacity.hasQuotaRoom(1) || !s.evictOne(now, true, isImport): // in a tiny Store, quotas can take all places
+		case !s.capacity.isFullOfQuotas() || !s.evictOne(now, true, isImport): // in a tiny Store, quotas can take all places
 			return s.capacity.errNoRoom()
 		}
 	}
@@ -116,7 +119,8 @@ func (s *Store) evict(now bucket.Instant, c *candidate, isImport bool) (lost *bu
 		return nil, true // another call has leased from it
 	}
 	if units > 0 && isQuota(plan.Limit(), c.key) {
-		if s.capacity.keepQuotas || !s.plans.mayEvictQuota(r.plan(), isImport) {
+		isForShares := !isImport && s.capacity.countedShares() > 0 // spend matters more than a possible merge
+		if s.capacity.keepQuotas || isForShares || !s.plans.mayEvictQuota(r.plan(), isImport) {
 			return nil, false
 		}
 		lost = plan
@@ -227,6 +231,7 @@ func (s *Store) Sweep(now bucket.Instant, n int) (dropped int) {
 			s.overflow.sweep(now, &s.plans)
 		}
 	}
+	s.capacity.claimShareRoom()
 	return dropped
 }
 

@@ -11,11 +11,12 @@ import (
 // a partition (see Store.Branch). A partial copy must include them atomically, or Restore
 // double-counts.
 //
-// It is valid until the partition branches or merges, and is safe for concurrent use.
+// It is valid until the partition branches or merges, or a branch ends, and is safe for concurrent use.
 type Lineage struct {
 	store  *Store
 	part   int
 	branch uint64
+	ended  endedBranches
 	shares []shareID // of all accounts, in key order
 }
 
@@ -29,6 +30,9 @@ func (s *Store) Lineage(part int) *Lineage {
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
 	for _, r := range sh.recordsOf(s.table.numberOf(part), s.table.width) {
+		if kindOf(r.key()) == kindEnded {
+			l.ended = l.ended.with(decodeEnded(r.key())...)
+		}
 		if kindOf(r.key()).rules().merge != mergeShare {
 			continue
 		}
@@ -40,8 +44,13 @@ func (s *Store) Lineage(part int) *Lineage {
 	return l
 }
 
-// Branch returns the record of the current branch, which every partial copy needs.
-func (l *Lineage) Branch() State { return encodeBranch(l.branch) }
+// Branches returns the records of the current and the ended branches, which every partial copy needs.
+func (l *Lineage) Branches() []State {
+	if len(l.ended) == 0 {
+		return []State{encodeBranch(l.branch)}
+	}
+	return []State{encodeBranch(l.branch), encodeEnded(l.ended)}
+}
 
 // Shares returns the records of st.Key's spend in earlier branches, one share per branch. Most keys
 // have none.

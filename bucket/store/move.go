@@ -213,10 +213,11 @@ func (s *Store) Import(now bucket.Instant, part int, states []State) error {
 // include them.
 //
 // If the states announce a later branch (a separately counted history: see Branch), the replica
-// first ends its own, as the holder has. The holder sends the spend per branch only for keys that
+// first leaves its own, as the holder has. The holder sends the spend per branch only for keys that
 // change, so otherwise the spend of the other keys would count as new.
 func (s *Store) Follow(now bucket.Instant, part int, states []State) error {
 	var err error
+	s.followEnded(now, part, states)
 	if m := decodeMetadata(states...); m.hasBranch {
 		err = s.Branch(now, part, m.branch)
 	}
@@ -243,6 +244,7 @@ func (s *Store) importAll(now bucket.Instant, part int, states []State, do state
 		}
 	}
 	s.markModified()
+	s.capacity.claimShareRoom()
 	return first
 }
 

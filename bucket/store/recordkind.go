@@ -15,6 +15,8 @@ const (
 	kindClosing                       // a budget's debt in the previous period: see closing.go
 	kindShare                         // the part of a key's debt that one diverged copy (branch) admitted: see branch.go
 	kindBranch                        // the partition's current branch
+	kindFork                          // why a branch began: see Fork
+	kindEnded                         // the branches that have ended: see ended.go
 	kindAncestor                      // an earlier copy that the partition includes: see Ancestor
 	kindLoss                          // the version of buckets that a failover lost: see Loss
 	kindNewMetadata                   // partition metadata of a later release, which is passed on unread
@@ -44,6 +46,8 @@ var kindTable = [kindCount]kindRules{ //nolint:gochecknoglobals // read-only, an
 	kindClosing:     {scopeOwner, countNever, evictNever, listAsPrevious, mergeSum, false},
 	kindShare:       {scopePartition, countNever, evictNever, listNever, mergeShare, true},
 	kindBranch:      {scopePartition, countNever, evictNever, listNever, mergeBranch, true},
+	kindFork:        {scopePartition, countNever, evictNever, listNever, mergeMax, true},
+	kindEnded:       {scopePartition, countNever, evictNever, listNever, mergeMax, true},
 	kindAncestor:    {scopePartition, countNever, evictNever, listNever, mergeMax, true},
 	kindLoss:        {scopePartition, countNever, evictNever, listNever, mergeMax, true},
 	kindNewMetadata: {scopePartition, countNever, evictNever, listNever, mergeMax, true},
@@ -69,7 +73,7 @@ const (
 type countRule uint8
 
 const (
-	countNever         countRule = iota // none, or records that cannot be evicted would crowd out buckets
+	countNever         countRule = iota // none, or it could crowd out buckets; but see claimShareRoom
 	countPerLimit                       // MaxKeys and LimitKeys
 	countPerStore                       // MaxKeys only
 	countAsReservation                  // MaxReservations

@@ -123,6 +123,8 @@ func TestStateKindsFollowTheirRules(t *testing.T) {
 		kindClosing:     {"owner", "no", "no", "previous " + budgetKey, 70, false},
 		kindShare:       {"partition", "no", "no", "", 0, true}, // dropped, because its key has no debt
 		kindBranch:      {"partition", "no", "no", "", 40, true},
+		kindFork:        {"partition", "no", "no", "", 40, true},
+		kindEnded:       {"partition", "no", "no", "", 1, true}, // rewritten
 		kindAncestor:    {"partition", "no", "no", "", 40, true},
 		kindLoss:        {"partition", "no", "no", "", 40, true},
 		kindNewMetadata: {"partition", "no", "no", "", 40, true},
@@ -216,6 +218,7 @@ func FuzzStoredKey(f *testing.F) {
 	l := dailyBudget(0).Limit
 	for _, key := range []string{
 		closingKey(budgetKey, l, time.Unix(0, 0).Add(day)), shareKey(accountID{}, shareID{}), encodeAncestor(Ancestor{}).Key, branchKey,
+		encodeFork(Fork{Branch: 2, Parent: 1, Others: []Process{{}}}).Key, encodeEnded(endedBranches{{2, 2, 1}}).Key,
 	} {
 		for length := range len(key) + 1 {
 			f.Add(key[:length])
@@ -231,6 +234,7 @@ func FuzzStoredKey(f *testing.F) {
 		observeListing(t, s)
 		AncestryOf(s, 0).All()
 		s.Lineage(0)
+		ForksOf(s, 0).End(endOfDayOne, ForksOf(s, 0).All(endOfDayOne))
 		if err := s.Restore(endOfDayOne, 0, states, nil); !errors.Is(err, bucket.ErrKey) {
 			noErrors(t, err)
 		}

@@ -30,8 +30,11 @@ type Config struct {
 	// Quotas, Sliding windows, and Fixed windows of an hour or more evict other buckets until they
 	// fill 15/16 of MaxKeys, and then each other. If Sync requests use the victim's limit, the new
 	// key gets ErrFull instead. Such a limit gets ErrFull sooner, once its key count is 15 times the
-	// remaining room. The records of Branch, Restore, SetUnknown and Scan.Previous are never evicted
-	// or counted, even in Stats.Keys. Banned keys are never evicted: see ErrBansFull.
+	// remaining room. Banned keys are never evicted: see ErrBansFull.
+	//
+	// Stats.MergeRecords take free room from the quotas, and never evict a bucket. A new quota that
+	// they leave no room for gets ErrFull, unless it is imported. The other records of Branch,
+	// Restore, SetUnknown and Scan.Previous are never evicted or counted.
 	MaxKeys int
 
 	// KeepQuotas protects all quotas with spend from MaxKeys. They are never evicted, so new ones get

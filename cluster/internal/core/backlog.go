@@ -87,6 +87,7 @@ func (n *Core) processBacklog(now bucket.Instant) {
 	if b.hasBranches {
 		return
 	}
+	n.endForks(now)
 	b.touched = 0
 	for p := 0; n.replicas.discarded > 0 && b.touched < maxStepRemovals; p++ {
 		n.replicas.purge(p)
@@ -103,6 +104,8 @@ func (s *partitionSet) add(p int) {
 		s[p/64].Or(1 << (p % 64))
 	}
 }
+
+func (s *partitionSet) remove(p int) { s[p/64].And(^(uint64(1) << (p % 64))) }
 
 // below yields the partitions less than end, in ascending order.
 func (s *partitionSet) below(end int) iter.Seq[int] {

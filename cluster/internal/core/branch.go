@@ -6,6 +6,7 @@ import (
 	"github.com/cespare/xxhash/v2"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/store"
 	"github.com/noriahq/noria/cluster/internal/core/internal/copies"
 	"github.com/noriahq/noria/cluster/internal/core/internal/quorum"
 	"github.com/noriahq/noria/cluster/internal/timing"
@@ -42,29 +43,57 @@ type minority struct {
 // restart.
 const minorityFences = 4
 
-// onExcluded handles a voter's exclusion without consensus. Without a quorum of the recent voters,
-// this node branches the partitions that it starts. The excluded ones may start this node's
-// partitions without a branch, so it branches those too. Even half of the voters can, as a quorum
-// of a smaller set, but a single voter cannot. A needless branch would use up one of a quota's few
-// per-branch spend records (store.Lineage.Shares).
+// onExcluded handles a voter's exclusion without consensus.
 func (n *Core) onExcluded(now bucket.Instant, id ring.Member) {
 	m := &n.minority
+	m.since = now
+	if inView := n.members[id]; inView != nil { // other members have excluded it first
+		n.forks.onDeparture(now, inView, n.ForgetAfter)
+	}
+	n.undropReturned(id)
+	if len(m.dropped) < quorum.MaxMissing {
+		m.dropped[id] = true
+	}
+	n.compareSides(now)
+}
+
+// onMissing handles a voter that has disappeared without evidence of its exit. It may be with the
+// dropped ones, whose side may then lead: see forks.go.
+func (n *Core) onMissing(now bucket.Instant) {
+	if n.saved.isPersistent || n.Gateway {
+		return
+	}
+	n.undropReturned("")
+	if len(n.minority.dropped) > 0 {
+		n.compareSides(now)
+	}
+}
+
+// undropReturned removes id and the dropped members that vote again. A member that has returned, even
+// if only to be excluded again, shows that this is another split.
+func (n *Core) undropReturned(id ring.Member) {
+	m := &n.minority
 	for was := range m.dropped {
-		// A member that has returned, even if only to be excluded again, shows that this is another split.
 		if was == id || n.members[was] != nil && n.voters.Votes(was) {
 			delete(m.dropped, was)
 			m.term = 0
 		}
 	}
-	m.since = now
-	if len(m.dropped) < quorum.MaxMissing {
-		m.dropped[id] = true
-	}
+}
+
+// compareSides prepares for a split brain. Without a quorum of the recent voters, this node branches
+// the partitions that it starts. The dropped ones may start this node's partitions without a branch,
+// so it branches those too. Even half of the voters can, as a quorum of a smaller set. A single voter
+// cannot, but without files it may end its branch: see forks.go. A needless branch would use up one
+// of a quota's few per-branch spend records (store.Lineage.Shares).
+func (n *Core) compareSides(now bucket.Instant) {
+	m := &n.minority
 	// Seen counts the voters that are present, and Size all voters.
 	others := n.Size() + len(m.dropped) - n.voters.Seen()
 	m.isActive = m.isActive || n.restart.isActive || n.voters.Seen() <= others
-	othersMayBeQuorum := others > n.voters.Seen() || others == n.voters.Seen() && others > 1
-	if m.term == 0 && othersMayBeQuorum {
+	hasForks := !n.saved.isPersistent && n.IsAdmitted()
+	othersMayShareBranch := others > n.voters.Seen() || others == n.voters.Seen() && (others > 1 || hasForks)
+	if m.term == 0 && othersMayShareBranch {
 		for p := range n.parts {
 			m.term = max(m.term, n.parts[p].term)
 		}
@@ -81,19 +110,20 @@ func (n *Core) branchHeld(now bucket.Instant) {
 		return
 	}
 	b.touched = 0
+	side := n.otherSide(now)
 	for p := 0; p < len(n.parts) && b.touched < maxStepCopies; p++ {
 		switch q := &n.parts[p]; {
 		case q.state != holding:
 		case q.branchBase().get().Term > 0:
 			b.touched += partitionOverhead
-			n.beginBranch(now, p, q.ownTerm)
+			n.beginFork(now, p, q.ownTerm, side)
 			n.copyIn(now, p, inStore).AddAncestor(now, q.branchBase().get())
 			q.branchBase().clear()
 			n.recordCopy(now, p)
 			n.queueReplica(p)
 		case q.term < n.minority.term && q.closure != afterFailover:
 			b.touched += partitionOverhead
-			n.beginBranch(now, p, n.minority.term)
+			n.beginFork(now, p, n.minority.term, side)
 			n.continueInEra(now, p, n.minority.term)
 		}
 	}
@@ -175,8 +205,8 @@ func (n *Core) beginBranch(now bucket.Instant, p int, term Term) {
 	n.backlog.touched += n.Store.Len(p)
 	id := uint64(term) + xxhash.Sum64String(string(n.Self))%(1<<copies.EraBits)
 	// A merged copy may have come from an era that is ahead of this node's. The store ignores a lower ID.
-	if present := n.Store.BranchOf(p); present > id {
-		id = present + 1 + id%(1<<copies.EraBits-1) // depends on both the node and the era
+	if last := store.ForksOf(n.Store, p).LastBranch(now); last >= id {
+		id = last + 1 + id%(1<<copies.EraBits-1) // depends on both the node and the era
 	}
 	_ = n.Store.Branch(now, p, id) // on failure, merges take the maximum
 }

@@ -51,7 +51,8 @@ type Core struct {
 	recorder  recorder // writes the journal
 	restart   restart
 	minority  minority // set while this node may be serving without a true quorum
-	clusterID Term     // 0 if unknown
+	forks     forkTracker
+	clusterID Term // 0 if unknown
 
 	held           int  // partitions in the holding state
 	nothingToClaim bool // beginRound found no work, and nothing has changed since
@@ -105,6 +106,7 @@ func New(c Config) (*Core, error) {
 		Config: c.withDefaults(), members: map[ring.Member]*member{}, me: &member{id: c.Self, boot: c.Boot, route: routeSelf, gone: true},
 		parts: make([]partition, c.Partitions), assemblies: assemblies{}, returned: map[int][]partitionCopy{},
 		minority: minority{dropped: map[ring.Member]bool{}},
+		forks:    forkTracker{departed: map[ring.Member]departure{}},
 		sizes:    transferSizes{parcelEntries: maxParcelEntries, messageParcels: maxMessageParcels},
 	}
 	n.routes.init(n.parts, &n.rings, n.me)

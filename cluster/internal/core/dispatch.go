@@ -45,6 +45,7 @@ func (n *Core) Receive(now bucket.Instant, from ring.Member, msg *Message) *Repl
 	n.reporter.onMessage(now, m, msg, r)
 	switch msg.Kind {
 	case Heartbeat:
+		m.mergeState, m.mergeEpoch = msg.mergeState, msg.Epoch
 		if len(n.order) <= maxAlignedPeers { // aligned heartbeats wake idle nodes less often
 			n.sendHeartbeats(now, n.heartbeatInterval(now)/2)
 		}

@@ -79,7 +79,8 @@
 //  16. A lost partition's spend is unknown until the lost copy returns. Without a journal, it is
 //     written off once no holder is silent. Lost and new partitions start a new branch of history.
 //     So do those restored from a single disk, and those on a side whose quorum depends on excluded
-//     holders. Quota spend is summed across branches.
+//     holders. Quota spend is summed across branches. Without journals, a branch ends once no merge
+//     needs it (forks.go).
 //  17. A node confirms a sync change, even one carried by a handoff, only once a quorum knows that
 //     former heirs lack it: by rule 6, or by announcing a minimum replica version for failover
 //     (watermark.go). A former heir confirms none while the next one's full replica is in flight.

@@ -24,6 +24,9 @@ func (n *Core) sendHeartbeats(now bucket.Instant, interval time.Duration) {
 func (n *Core) sendHeartbeat(now bucket.Instant, m *member) {
 	msg := n.reporter.newHeartbeat(now, m)
 	m.heartbeatAt = now
+	if !n.Gateway {
+		msg.mergeState = n.ownMergeState()
+	}
 	if now-m.gatewaysAt >= bucket.Instant(n.GatewayHeartbeat) {
 		m.gatewaysAt, msg.MissingNonVoters = now, n.reporter.missingNonVoters(now)
 	}

@@ -16,7 +16,7 @@ import (
 func (n *Core) NextTick(now bucket.Instant) time.Duration {
 	rest := n.idleFor(now)
 	n.expectTick(now, rest)
-	if len(n.claim.orphans) > 0 || n.backlog.hasMerges || n.backlog.hasBranches {
+	if len(n.claim.orphans) > 0 || n.backlog.hasMerges || n.backlog.hasBranches || n.forks.isDue {
 		return rest / orphanSteps // several short Ticks per interval
 	}
 	return rest
@@ -64,7 +64,7 @@ func (n *Core) hasWork(now bucket.Instant) bool {
 		return n.rings.table == nil
 	}
 	c := &n.claim // this node's request for the partitions that it should hold
-	if n.rings.table == nil || c.round != 0 || !n.nothingToClaim || n.saved.unmerged > 0 ||
+	if n.rings.table == nil || c.round != 0 || !n.nothingToClaim || n.saved.unmerged > 0 || n.forks.isDue ||
 		n.replicas.discarded > 0 || n.stall.until != 0 || len(n.feed.changes) > 0 && n.hasChurn(now) {
 		return true
 	}

@@ -28,7 +28,7 @@ func cutWithLineage[T any](
 		}
 		return bytes
 	})
-	return chunk, append(records, l.Branch())
+	return chunk, append(records, l.Branches()...)
 }
 
 func chunkStates(now bucket.Instant, p int, of *store.Store, all []store.State, sizes transferSizes) [][]store.State {
@@ -43,7 +43,10 @@ func chunkStates(now bucket.Instant, p int, of *store.Store, all []store.State, 
 	if l == nil {
 		return pieces
 	}
-	isAttached := map[string]bool{l.Branch().Key: true}
+	isAttached := map[string]bool{}
+	for _, record := range l.Branches() {
+		isAttached[record.Key] = true
+	}
 	for i := range all {
 		for _, share := range l.Shares(now, &all[i]) {
 			isAttached[share.Key] = true
@@ -69,7 +72,7 @@ func (q *partition) attachLineage(now bucket.Instant, of *store.Store, pl *Parce
 	if l == nil {
 		return
 	}
-	pl.States = append(pl.States, l.Branch())
+	pl.States = append(pl.States, l.Branches()...)
 	for i := range pl.Changes {
 		pl.States = append(pl.States, l.Shares(now, &pl.Changes[i].State)...)
 	}

@@ -107,6 +107,7 @@ func (n *Core) mergeCopy(now bucket.Instant, p int, to place, c *wholeCopy) {
 		q.saved().edit().onMerged(own.Description)
 		n.recordCopy(now, p)
 	case q.state == holding:
+		n.watchForks(now, p)
 		n.recordCopy(now, p)
 		n.queueReplica(p) // only a full replica carries loss marks, merge metadata and imported request IDs
 	default:

@@ -48,6 +48,8 @@ type Message struct {
 
 	Quorum string // Heartbeat: the sender's state in the consensus on who votes
 
+	mergeState mergeState // Heartbeat from a holder
+
 	isEvacuation bool // Merge: copies that a leaving node sends unrequested; see evacuate.go
 	resigns      bool // evacuation: the sender has renounced its vote
 }

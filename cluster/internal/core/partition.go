@@ -172,6 +172,7 @@ func (n *Core) becomeHolder(now bucket.Instant, p int, term Term) {
 	_ = n.Store.Branch(now, p, store.Trunk) // stored data of older releases may have no branch
 	n.recordCopy(now, p)                    // before any request can change the buckets
 	n.Store.Hold(p)
+	n.watchForks(now, p)
 	n.queueReplica(p)
 	n.routes.publish(p)
 }

@@ -19,7 +19,7 @@ import (
 func TestEveryFieldSurvivesInStateFiles(t *testing.T) {
 	survives := map[string]bool{ // only for peers
 		"Message.Awaited": true, "Message.Stage": true, "Message.Inherits": true, "Message.Quorum": true,
-		"Message.isEvacuation": true, "Message.resigns": true, "Message.Parts.attempt": true,
+		"Message.isEvacuation": true, "Message.resigns": true, "Message.mergeState": true, "Message.Parts.attempt": true,
 		"Message.Parts.LostTerm": true, "Message.Parts.fillSeq": true, "Message.Parts.baseSeq": true,
 		"Message.Parts.ancestors": true, "Message.Parts.description": true, // the latter survives only without buckets
 	}

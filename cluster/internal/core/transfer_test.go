@@ -72,7 +72,7 @@ func TestChangesKeepTheirLineage(t *testing.T) {
 	n, buckets := newTestCluster(t, "a").cores["a"], simStore()
 	_ = buckets.Branch(0, 0, 77)
 	n.parts[0].state = absent
-	pl := Parcel{Term: n.parts[0].term, States: []store.State{buckets.Lineage(0).Branch()}}
+	pl := Parcel{Term: n.parts[0].term, States: buckets.Lineage(0).Branches()}
 	msg, err := readMessage((&Message{Kind: Replicate, Parts: []Parcel{pl}}).Append(nil))
 	if err != nil || !slices.Equal(msg.Parts[0].States, pl.States) || n.replicas.lacksLineage(msg) {
 		t.Errorf("got %+v, %v", msg, err)
@@ -171,14 +171,14 @@ func TestTwoNodeFailoverBranchesLast(t *testing.T) {
 	}
 	s.wait("1s")
 	a, p := s.cores["a"], strings.Index(s.holders(), "b")
-	branch := a.Replicas.Lineage(p).Branch()
+	branch := a.Replicas.BranchOf(p)
 	s.do("kill", []string{"b"})
 	for range 200 {
-		if s.advance(simTick); a.Held() < simPartitions && a.Holds(ring.Partition(p)) && a.Store.Lineage(p).Branch() != branch {
+		if s.advance(simTick); a.Held() < simPartitions && a.Holds(ring.Partition(p)) && a.Store.BranchOf(p) != branch {
 			t.Fatal("a partition branches while others are not served")
 		}
 	}
-	if a.Held() < simPartitions || a.Store.Lineage(p).Branch() == branch || a.backlog.hasBranches {
+	if a.Held() < simPartitions || a.Store.BranchOf(p) == branch || a.backlog.hasBranches {
 		t.Errorf("a holds %d partitions, and has not finished branching", a.Held())
 	}
 }

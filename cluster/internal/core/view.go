@@ -67,6 +67,9 @@ type member struct {
 	misses  []quorum.Incarnation // reported missing since the last heartbeat to it
 	movedTo []*member            // members presumed to have taken over its partitions in this view
 
+	mergeState mergeState // in its last heartbeat
+	mergeEpoch uint64     // of that heartbeat
+
 	upgradeHolders int // the holder count in its stored data from a pre-journal release, or 0
 
 	// A session lasts while one node keeps another in every view. A node that loses its quorum is
@@ -138,6 +141,8 @@ func (n *Core) View(now bucket.Instant, v View) {
 			n.promote(now)
 		}
 	}
+	n.forks.view = slices.Clone(v.Members)
+	n.forks.checkBy(now)
 	n.agreement.SetFinishing(v.Finishing)
 	n.roster.Fences().Anticipate(v.ExpectsLoad && !n.Gateway)
 	// The fence is the deadline at which this node stops serving, Config.Fence after a quorum last
@@ -196,6 +201,7 @@ func (n *Core) hasSameHolders(v View) bool {
 }
 
 func (n *Core) changeHolders(now bucket.Instant, v View) {
+	hasLostVoter := false // that was not leaving
 	for id, m := range n.members {
 		m.movedTo, m.urgent = nil, nil
 		i := slices.IndexFunc(v.Members, func(o Member) bool { return o.ID == id })
@@ -207,10 +213,12 @@ func (n *Core) changeHolders(now bucket.Instant, v View) {
 			}
 			continue
 		}
+		hasLostVoter = hasLostVoter || i < 0 && !m.draining && n.voters.Votes(id)
 		delete(n.members, id)
 		m.gone, n.claim.hasShownFences = true, false
 		n.awaitFence(now, m) // delays failover until m must have stopped serving
 		n.dropMember(m)
+		n.forks.onDeparture(now, m, n.ForgetAfter)
 	}
 	var fresh []*member
 	for _, o := range v.Members {
@@ -244,6 +252,9 @@ func (n *Core) changeHolders(now bucket.Instant, v View) {
 	}
 	for _, m := range fresh {
 		n.queueReleasesTo(m)
+	}
+	if hasLostVoter {
+		n.onMissing(now)
 	}
 }
 

@@ -33,6 +33,7 @@ func (c *codec) message(m *Message) {
 	flagField(c, 13, &m.Inherits)
 	textField(c, 14, &m.Quorum, math.MaxInt)
 	flagField(c, 15, &m.resigns)
+	uintField(c, 16, &m.mergeState, mergeStates-1)
 	flagField(c, firstRequired, &m.isEvacuation)
 	c.end()
 }

@@ -88,7 +88,7 @@ func fill[T any](t testing.TB, of *T) *T {
 func fullMessage(t testing.TB) *Message {
 	pl := Parcel{Partition: 7, Changes: []store.Change{{Partition: 7}}, attempt: 3, fillSeq: 4, baseSeq: 6}
 	pl.description, pl.ancestors = fill(t, new(description)), []version{versionAt(8, 9)}
-	return fill(t, &Message{isEvacuation: true, resigns: true, Parts: []Parcel{pl}})
+	return fill(t, &Message{mergeState: merged, isEvacuation: true, resigns: true, Parts: []Parcel{pl}})
 }
 
 func fullReply(t testing.TB) *Reply {

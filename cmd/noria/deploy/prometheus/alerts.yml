@@ -231,7 +231,7 @@ groups:
           description: "It evicts the least-used quotas, which can then be spent again, or rejects new keys to preserve sync quotas."
           runbook: "Raise --max-keys, or add holders. The node's log names an affected limit. If a client generates arbitrary keys, set --max-keys-per-limit or use a key that callers cannot choose."
       - alert: NoriaKeysNearMost
-        expr: noria_keys / noria_keys_max > 0.9
+        expr: (noria_keys + noria_merge_records or noria_keys) / noria_keys_max > 0.9
         for: 10m
         labels: {severity: warning}
         annotations:

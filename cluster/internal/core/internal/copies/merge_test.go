@@ -205,7 +205,7 @@ func TestColdCopyKeepsFullBuckets(t *testing.T) {
 			t.Fatal(err)
 		}
 		if other.Exists() {
-			s.Merge(now, &other, Contents{States: []store.State{s.Store.Lineage(0).Branch()}}, floor{}, nil)
+			s.Merge(now, &other, Contents{States: s.Store.Lineage(0).Branches()}, floor{}, nil)
 		}
 		s.Store.Hold(0)
 		_, isCold := s.Store.Cold(0)
