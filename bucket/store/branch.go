@@ -70,13 +70,15 @@ func (s *Store) Restore(now bucket.Instant, part int, states []State, reserved [
 	if !s.table.hasPartition(part) {
 		return ErrMoved
 	}
+	var ended endedBranches
 	if s.HasBranch(part) && BranchIn(states) != 0 {
-		if ended := s.foldEnded(now, part, states); len(ended) > 0 {
-			states = ended.fold(states)
-		}
+		ended = s.foldEnded(now, part, states)
+	}
+	if len(ended) > 0 {
+		states, reserved = ended.fold(states), ended.foldSettlements(reserved)
 	}
 	ours, incoming := s.BranchOf(part), decodeMetadata(states...)
-	exchange := refundExchange{store: s, now: now, part: part}
+	exchange := refundExchange{store: s, now: now, part: part, ended: ended}
 	if ours == 0 || !incoming.hasBranch {
 		states, reserved = exchange.run(states, reserved)
 		return errors.Join(s.Import(now, part, states), exchange.importReserved(reserved))

@@ -118,6 +118,15 @@ func (e endedBranches) fold(states []State) []State {
 	return folded
 }
 
+// foldSettlements returns all with the settlements moved off the branches of e.
+func (e endedBranches) foldSettlements(all []Reserved) []Reserved {
+	all = slices.Clone(all)
+	for i := range all {
+		all[i].SettledOn = e.resolve(all[i].SettledOn)
+	}
+	return all
+}
+
 // withCoalesced returns e, and ends all coalesced branches of a copy too if e is news to it. Once it
 // has fewer shares, a merge would not find their cutoff again: see coalesceCutoff.
 func (e endedBranches) withCoalesced(states []State) endedBranches {
@@ -162,7 +171,6 @@ func (s *Store) foldEnded(now bucket.Instant, part int, other []State) endedBran
 		return true
 	})
 	s.removeLineage(part, slices.Sorted(maps.Keys(obsolete)))
-	s.reservations.resolveSettledOn(part, all)
 	_ = s.Replace(now, part, added) // these records are valid, and always fit
 	return all
 }
@@ -206,18 +214,6 @@ func (s *Store) removeLineage(part int, keys []string) {
 	for _, key := range keys {
 		if r := s.table.find(part, key); r != nil {
 			s.removeRecord(s.table.shardIndex(part), r)
-		}
-	}
-}
-
-// resolveSettledOn moves the partition's settlements off the ended branches.
-func (rs *reservations) resolveSettledOn(part int, ended endedBranches) {
-	sh := rs.table.shardOf(part)
-	sh.mu.Lock()
-	defer sh.mu.Unlock()
-	for _, e := range rs.ofPartition(part).entries {
-		if e.res != nil {
-			e.res.settledOn = ended.resolve(e.res.settledOn)
 		}
 	}
 }

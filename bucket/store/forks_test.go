@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/google/go-cmp/cmp"
 	"pgregory.net/rapid"
@@ -192,5 +193,27 @@ func TestMergeRecordsCountTowardMaxKeys(t *testing.T) {
 			}
 		}
 		noErrors(t, s.checkInvariants())
+	}
+}
+
+// The other side has the reservation open, on the branch into which the settlement's has been folded.
+func TestSettlementOnEndedBranchKeepsItsRefund(t *testing.T) {
+	quota := bucket.Limit{Burst: 1000}
+	for _, isReversed := range []bool{false, true} {
+		s, other := storeOf(t, Config{Partitions: 1}), storeOf(t, Config{Partitions: 1})
+		noErrors(t, s.Branch(0, 0, Trunk))
+		spendBudget(t, s, 0, &bucket.Request{Key: "k", Limit: quota, Cost: 100, ID: "call", Reserve: time.Minute})
+		noErrors(t, other.Restore(0, 0, s.Export(0, 0), s.ExportReserved(0, 0)), other.Branch(0, 0, 3), s.Branch(0, 0, 2))
+		spendBudget(t, other, 0, &bucket.Request{Key: "k", Limit: quota, Cost: 7})
+		_, err := s.Settle(0, 0, &bucket.Settlement{Key: "k", ID: "call", Cost: 40})
+		noErrors(t, err, s.Branch(0, 0, 4))
+		ForksOf(s, 0).End(0, []Fork{{Branch: 2, Parent: Trunk}})
+		if isReversed {
+			s, other = other, s
+		}
+		noErrors(t, s.Restore(0, 0, other.Export(0, 0), other.ExportReserved(0, 0)))
+		if st, _ := s.State(0, 0, "k"); st.Debt != 47 {
+			t.Errorf("the debt is %d, want 47; reversed: %t", st.Debt, isReversed)
+		}
 	}
 }

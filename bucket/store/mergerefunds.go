@@ -39,7 +39,8 @@ type refundExchange struct {
 	// ours and theirs are the current branches of the partition and of the incoming copy. Both are
 	// 0 if the merge only takes the larger debt.
 	ours, theirs uint64
-	isSum        bool // the two were on different branches before the merge
+	isSum        bool          // the two were on different branches before the merge
+	ended        endedBranches // of both copies
 
 	canceled []Reserved // open in one copy, and canceled in the other
 }
@@ -120,7 +121,7 @@ func (x *refundExchange) compare(r *Reserved) (m missingRefund) {
 		x.canceled = append(x.canceled, own)
 	case r.isSupersededBy(&own):
 		m.tokens = r.Cost - r.costGiven(&own)
-		if branch := cmp.Or(own.SettledOn, x.ours); x.theirs != 0 && branch != x.theirs {
+		if branch := cmp.Or(x.ended.resolve(own.SettledOn), x.ours); x.theirs != 0 && branch != x.theirs {
 			m.branch = branch
 		}
 	case own.isSupersededBy(r):
