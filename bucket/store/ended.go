@@ -216,4 +216,7 @@ func (s *Store) removeLineage(part int, keys []string) {
 			s.removeRecord(s.table.shardIndex(part), r)
 		}
 	}
+	if len(keys) > 0 && sh.liveWords() < len(sh.log)-len(sh.log)/8 { // or the next branch would grow the log
+		s.releaseDead(s.table.shardIndex(part))
+	}
 }

@@ -255,6 +255,13 @@ func (s *Store) sweepShard(now bucket.Instant, i int) (dropped int) {
 	return s.compact(now, i, s.canDrop)
 }
 
+// releaseDead rebuilds the locked shard i without its removed records.
+func (s *Store) releaseDead(i int) {
+	sh := &s.table.shards[i]
+	sh.rebuild(sh.liveWords(), func(*record) bool { return true })
+	s.tracker.relistChanged(i)
+}
+
 func (s *Store) isFull(now bucket.Instant, i int, r *record) bool {
 	return s.extras.owed(now, i, r) == 0 && !s.extras.isBanned(i, r)
 }

@@ -129,7 +129,7 @@ func (s *Store) Len(part int) int {
 }
 
 // Drop removes a partition's buckets, request IDs, reservations and SetCold mark, and returns the
-// bucket count. Sweep releases the memory.
+// bucket count. Sweep releases the memory, unless the shard is empty.
 func (s *Store) Drop(part int) int {
 	if !s.table.hasPartition(part) {
 		return 0
@@ -146,6 +146,9 @@ func (s *Store) Drop(part int) int {
 	}
 	s.reservations.dropPartition(part)
 	s.refunds.dropPartition(part)
+	if sh.used == 0 {
+		s.releaseDead(i)
+	}
 	return len(records)
 }
 

@@ -129,7 +129,7 @@ func TestCrashesLeaveNoMergeRecords(t *testing.T) {
 				c.expectSpend()
 			}
 			for p := range simPartitions {
-				if records := c.holderOf(p).Store.Len(p); records > 6 {
+				if records := c.holderOf(p).Store.Len(p); records > 4 {
 					t.Errorf("partition %d has %d records for one key", p, records)
 				}
 			}
