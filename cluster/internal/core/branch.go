@@ -89,7 +89,12 @@ func (n *Core) undropReturned(id ring.Member) {
 func (n *Core) compareSides(now bucket.Instant) {
 	m := &n.minority
 	// Seen counts the voters that are present, and Size all voters.
-	others := n.Size() + len(m.dropped) - n.voters.Seen()
+	others := n.Size() - n.voters.Seen()
+	for id := range m.dropped {
+		if !n.voters.Votes(id) { // or it has returned and disappeared again
+			others++
+		}
+	}
 	m.isActive = m.isActive || n.restart.isActive || n.voters.Seen() <= others
 	hasForks := !n.saved.isPersistent && n.IsAdmitted()
 	othersMayShareBranch := others > n.voters.Seen() || others == n.voters.Seen() && (others > 1 || hasForks)

@@ -129,8 +129,8 @@ func TestCrashesLeaveNoMergeRecords(t *testing.T) {
 				c.expectSpend()
 			}
 			for p := range simPartitions {
-				if records := c.holderOf(p).Store.Len(p); records > 4 {
-					t.Errorf("partition %d has %d records for one key", p, records)
+				if records := c.holderOf(p).Store.Export(c.now, p); len(records) > 4 {
+					t.Errorf("partition %d has %d records for one key", p, len(records))
 				}
 			}
 		})
