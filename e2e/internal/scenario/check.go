@@ -74,6 +74,9 @@ func Check(h *History) []Violation {
 	for _, v := range h.Verdicts {
 		c.checkReadiness(v)
 	}
+	for _, f := range h.Footprints {
+		c.checkFootprint(f)
+	}
 	slices.SortStableFunc(c.violations, func(a, b Violation) int { return cmp.Compare(a.At, b.At) })
 	return c.violations
 }

@@ -16,8 +16,9 @@ type History struct {
 	Events []Event // in order
 	Calls  []Call  // in the order of their responses
 
-	Races    []*Race
-	Verdicts []*Verdict
+	Races      []*Race
+	Verdicts   []*Verdict
+	Footprints []Footprint
 
 	Nodes      []string               // the elements of a nodeSet
 	Placements map[string][]Placement // by key, in order

@@ -39,7 +39,7 @@ func keyClasses() [][]bucket.Request {
 		}
 		return all
 	}
-	budget, quota := bucket.Limit{Burst: 1_000_000}, bucket.Limit{Burst: 5}
+	budget, quota := budget(), bucket.Limit{Burst: 5}
 	perMinute := bucket.Limit{Tokens: 100, Per: time.Minute, Burst: 100}
 	perSecond := bucket.Limit{Tokens: 20, Per: time.Second, Burst: 60}
 	banning := bucket.MustParseLimit("1/2s ban 1d")

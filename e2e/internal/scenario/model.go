@@ -44,6 +44,7 @@ type fault struct {
 	node     string
 	isHolder bool
 	isLast   bool          // no other holder was running
+	isLed    bool          // the other holders lead: see leadWithout
 	isWiped  bool          // the node's state directory was deleted
 	repaired time.Duration // when all partitions next had replicas
 }
@@ -316,11 +317,19 @@ func (m *model) beginFault(e Event, v Verb) {
 	n := m.members[e.Node]
 	m.faults = append(m.faults, &fault{
 		span: span{e.At, forever}, verb: v, node: e.Node, repaired: forever, isHolder: !n.isGateway,
-		isLast: m.count(func(o *member) bool { return o != n && o.isHolder() }) == 0,
+		isLast: m.count(func(o *member) bool { return o != n && o.isHolder() }) == 0, isLed: m.leadWithout(n),
 	})
 	if !m.State && m.count(func(o *member) bool { return o.isAlive && (o.isVoter || o.hasJoined) }) == 0 {
 		m.resets = append(m.resets, e.At)
 	}
+}
+
+// leadWithout follows "The larger part leads, or in a tie the one with the oldest process", for the
+// holders that are left when n fails.
+func (m *model) leadWithout(n *member) bool {
+	isLeft := func(o *member) bool { return o != n && o.isHolder() }
+	left, failed := m.count(isLeft), 1+len(filter(m.faults, func(f *fault) bool { return f.isHolder && f.repaired == forever }))
+	return left > failed || left == 1 && failed == 1 && m.count(func(o *member) bool { return isLeft(o) && o.startedAt < n.startedAt }) > 0
 }
 
 func (m *model) endFaults(e Event, verbs ...Verb) {

@@ -44,6 +44,9 @@ var plantedBugs = map[string][]edit{
 		{"cluster/internal/election/election.go", "e.observeVoters(voters)", ""},
 		{"cluster/internal/driver/outage.go", "max(start, o.fencedAt)", "start"},
 	},
+	"branch-never-ends": {
+		{"cluster/internal/core/forks.go", "len(side.Others) > 0 &&", "false &&"},
+	},
 	"gateway-counts-voters": {
 		{"cluster/internal/driver/standings.go", "hasReported && r.standing == core.Unreported", "hasReported"},
 	},
@@ -64,6 +67,7 @@ var pinnedSeeds = map[string]struct {
 	seed uint64
 	rule Rule
 }{
+	"branch-never-ends":         {2, MemoryBound},
 	"gateway-counts-voters":     {39, Readiness},
 	"late-reset-applies":        {8, ForgottenSpend},
 	"unconfirmed-block-returns": {87, FalseRejection},

@@ -277,6 +277,7 @@ func (r *runner) finish() error {
 	r.load.sweep(r.alive, true)
 	r.load.readRaces(filter(r.alive, (*process).isServing))
 	r.sample()
+	r.countRecords()
 	return nil
 }
 
@@ -380,6 +381,9 @@ func (r *runner) observe() {
 	reached := convergence(r.reachable(), r.history.Auto)
 	for _, v := range reached[min(len(r.reached), len(reached)):] {
 		r.record(v, "", "")
+		if v == replicated {
+			r.countRecords()
+		}
 	}
 	r.reached = reached
 }

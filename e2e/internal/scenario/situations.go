@@ -29,11 +29,12 @@ func (g *generator) open(names []string) {
 func (g *generator) crashLoop(pair []string) {
 	g.start(pair...)
 	g.emit(Settle)
+	victim := oneOf(g.rng, pair...)
 	for range 2 + g.upTo(2) {
 		g.wait(500 * time.Millisecond)
-		g.emit(Kill, pair[1])
+		g.emit(Kill, victim)
 		g.wait(200*time.Millisecond + g.duration(500*time.Millisecond))
-		g.emit(Start, pair[1])
+		g.emit(Start, victim)
 		g.emit(Settle)
 	}
 }
