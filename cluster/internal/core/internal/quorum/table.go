@@ -158,7 +158,8 @@ func (t *Table) setVoters(now bucket.Instant, s *Set) {
 	for _, m := range t.voters {
 		// This node's side may exclude a voter before its own view shows the reason. The change need
 		// not be forced, because a minority is a quorum of the set that it has already shrunk.
-		mayBeExcluded := s.Forced != t.set.Forced || m.voter.ID != "" && !m.Draining && !t.isProtected(m)
+		isLeaver := m.Draining || m.status.resigns // the status can overtake gossip
+		mayBeExcluded := s.Forced != t.set.Forced || m.voter.ID != "" && !isLeaver && !t.isProtected(m)
 		if isRemoved(m) && mayBeExcluded && (m.state != present || !isRemoved(t.self)) {
 			t.excluded = append(t.excluded, m.ID)
 		}

@@ -37,3 +37,21 @@ func TestExitedNonVoterKeepsShareIfItMayHaveDisk(t *testing.T) {
 		}
 	}
 }
+
+// A leaver's resignation can overtake the gossip about its drain. An exclusion would make the others
+// branch, which costs a record per quota.
+func TestRemovalOnRequestIsNoExclusion(t *testing.T) {
+	for _, resigns := range []bool{false, true} {
+		a, b := Peer{ID: "a", Boot: 1}, Peer{ID: "b", Boot: 1}
+		table := NewTable(Config{Self: a})
+		table.View(1, []Peer{a, b})
+		leaver := table.roster.all[b.ID]
+		both := &Set{Origin: 1, Voters: []Voter{table.self.asVoter(), leaver.asVoter()}}
+		table.setVoters(1, both)
+		leaver.status.resigns = resigns
+		table.setVoters(2, both.without(b.ID))
+		if excluded := table.TakeExcluded(); len(excluded) == 0 != resigns {
+			t.Errorf("resigns=%t: excluded %v", resigns, excluded)
+		}
+	}
+}
