@@ -52,22 +52,25 @@ func (r *runner) countRecords() {
 // budget is the limit of the load's quotas that never run out.
 func budget() bucket.Limit { return bucket.Limit{Burst: 1_000_000} }
 
-// checkFootprint verifies that a key has one record, and one more for each copy that may yet be merged.
+// checkFootprint verifies that a key has one record, besides the merge records that events justify.
 func (c *checker) checkFootprint(f Footprint) {
-	if bound := 1 + min(c.openBranches(f.At), maxMergeRecords); f.Records > bound {
+	if bound := 1 + min(c.mergeRecords(f.At), maxMergeRecords); f.Records > bound {
 		c.report(MemoryBound, f.At, "%s has %d records per key in partition %d, expected at most %d", f.Node, f.Records, f.Partition, bound)
 	}
 }
 
-// openBranches returns how many diverging copies the faults until the given time can have left.
-// Without state, survivors that lead drop their records "once the missing nodes are back as new
-// processes". That takes a moment after the cluster has settled.
-func (m *model) openBranches(at time.Duration) (count int) {
-	for _, f := range m.faults {
-		isOver := f.verb == Kill && !m.State && f.isLed && f.to < forever && m.next(f.to, is(replicated)) < at
-		if f.from <= at && !isOver {
+// mergeRecords returns how many a quota may have at the given time. Without state, survivors that
+// lead drop theirs "once the missing nodes are back as new processes", just after the cluster has
+// settled. Any other fault may leave one at the failover, and one at the next handoff. A leave looks
+// like a fault to a holder that learns of the leaver's removal before its drain.
+func (m *model) mergeRecords(at time.Duration) (count int) {
+	for _, f := range filter(m.faults, func(f *fault) bool { return f.from <= at }) {
+		switch {
+		case f.verb != Kill || m.State || !f.isLed:
+			count += 2
+		case m.next(f.to, is(replicated)) >= at:
 			count++
 		}
 	}
-	return count
+	return count + len(filter(m.Events, func(e Event) bool { return e.Verb == Stop && e.At <= at }))
 }
