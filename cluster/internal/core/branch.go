@@ -83,9 +83,9 @@ func (n *Core) undropReturned(id ring.Member) {
 
 // compareSides prepares for a split brain. Without a quorum of the recent voters, this node branches
 // the partitions that it starts. The dropped ones may start this node's partitions without a branch,
-// so it branches those too. Even half of the voters can, as a quorum of a smaller set. A single voter
-// cannot, but without files it may end its branch: see forks.go. A needless branch would use up one
-// of a quota's few per-branch spend records (store.Lineage.Shares).
+// so it branches those too. Even half of the voters can, as a quorum of a smaller set. One of a pair
+// has lost its quorum with the other, and branches as it starts its own partitions again. A needless
+// branch would use up one of a quota's few per-branch spend records (store.Lineage.Shares).
 func (n *Core) compareSides(now bucket.Instant) {
 	m := &n.minority
 	// Seen counts the voters that are present, and Size all voters.
@@ -96,9 +96,8 @@ func (n *Core) compareSides(now bucket.Instant) {
 		}
 	}
 	m.isActive = m.isActive || n.restart.isActive || n.voters.Seen() <= others
-	hasForks := !n.saved.isPersistent && n.IsAdmitted()
-	othersMayShareBranch := others > n.voters.Seen() || others == n.voters.Seen() && (others > 1 || hasForks)
-	if m.term == 0 && othersMayShareBranch {
+	othersMayBeQuorum := others > n.voters.Seen() || others == n.voters.Seen() && others > 1
+	if m.term == 0 && othersMayBeQuorum {
 		for p := range n.parts {
 			m.term = max(m.term, n.parts[p].term)
 		}

@@ -354,12 +354,16 @@ func TestQuotasSumAfterEvenSplitBrain(t *testing.T) {
 	tc.expectSumAfterHealing("a", "b", "c", "d")
 }
 
+// Each node of a pair branches in its failover. That is enough for the sum, so it needs no further era.
 func TestQuotasSumAfterSplitOfPair(t *testing.T) {
 	tc := newTestCluster(t, "a", "b")
 	tc.split([]ring.Member{"a"}, []ring.Member{"b"})
 	tc.exclude([]ring.Member{"a"}, "b")
 	tc.exclude([]ring.Member{"b"}, "a")
 	tc.settle()
+	if m := &tc.cores["a"].minority; !m.isActive || m.term != 0 {
+		t.Errorf("a is a minority: %t, and moves held partitions to term %x; want true and no term", m.isActive, m.term)
+	}
 	tc.expectSumAfterHealing("a", "b")
 }
 
