@@ -163,8 +163,8 @@ func TestMergeRecordsCountTowardMaxKeys(t *testing.T) {
 		s := storeOf(t, Config{Partitions: 1, MaxKeys: maxKeys})
 		fill := func(prefix, limit string, count int) (admitted int) {
 			for i := range count {
-				_, err := s.Take(0, 0, &bucket.Request{Key: fmt.Sprint(prefix, i), Limit: bucket.MustParseLimit(limit), Cost: 1, Durability: bucket.Async})
-				if !errors.Is(err, bucket.ErrFull) {
+				r := &bucket.Request{Key: fmt.Sprint(prefix, i), Limit: bucket.MustParseLimit(limit), Cost: 1, Durability: bucket.Async}
+				if _, err := s.Take(0, 0, r); !errors.Is(err, bucket.ErrFull) {
 					noErrors(t, err)
 					admitted++
 				}
