@@ -15,6 +15,9 @@ import (
 // key's debt is the sum of its shares, the net spend on each branch, and a merge takes the maximum
 // of each share, as in a counter CRDT. The current branch's share is the remainder of the debt, so
 // requests need not track it. A share is negative if its branch refunded spend of an earlier one.
+//
+// A share of 0 has no record. So a missing share counts as 0 on every branch that its copy may have
+// been on: new spend may have made up for a refund there. That can undo a refund, but loses no spend.
 
 // Trunk is the number of the initial branch, which has all spend from before a partition first
 // diverged.
@@ -71,6 +74,7 @@ func (s *Store) Restore(now bucket.Instant, part int, states []State, reserved [
 		return ErrMoved
 	}
 	var ended endedBranches
+	last := lastBranchIn(states)
 	if s.HasBranch(part) && BranchIn(states) != 0 {
 		ended = s.foldEnded(now, part, states)
 	}
@@ -78,7 +82,7 @@ func (s *Store) Restore(now bucket.Instant, part int, states []State, reserved [
 		states, reserved = ended.fold(states), ended.foldSettlements(reserved)
 	}
 	ours, incoming := s.BranchOf(part), decodeMetadata(states...)
-	exchange := refundExchange{store: s, now: now, part: part, ended: ended}
+	exchange := refundExchange{store: s, now: now, part: part, ended: ended, theirLast: last}
 	if ours == 0 || !incoming.hasBranch {
 		states, reserved = exchange.run(states, reserved)
 		return errors.Join(s.Import(now, part, states), exchange.importReserved(reserved))
@@ -96,7 +100,13 @@ func (s *Store) Restore(now bucket.Instant, part int, states []State, reserved [
 		if a.debt.Debt <= 0 {
 			continue
 		}
-		errs = append(errs, s.restoreAccount(now, part, id, here, a.debt, a.allShares(theirs.branch)))
+		shares := a.allShares(theirs.branch)
+		for branch, share := range here.account(id).allShares(here.branch) {
+			if _, isKnown := shares[branch]; !isKnown && share < 0 && branch <= last {
+				shares[branch] = 0
+			}
+		}
+		errs = append(errs, s.restoreAccount(now, part, id, here, a.debt, shares))
 		merged, _ := s.State(now, part, a.debt.Key)
 		sums[a.debt.Key] = sum{incoming: a.debt.Debt, added: merged.Debt - here.account(id).debt.Debt}
 	}

@@ -59,8 +59,13 @@ func (fs Forks) All(now bucket.Instant) (all []Fork) {
 
 // LastBranch returns the highest number of the current and the ended branches. A new one must exceed it.
 func (fs Forks) LastBranch(now bucket.Instant) uint64 {
-	last := fs.store.BranchOf(fs.part)
-	for _, r := range endedIn(fs.store.exportKinds(now, fs.part, kindEnded)) {
+	return lastBranchIn(fs.store.exportKinds(now, fs.part, kindBranch, kindEnded))
+}
+
+// lastBranchIn is Forks.LastBranch for exported states. Their copy has been on no later branch.
+func lastBranchIn(states []State) uint64 {
+	last := BranchIn(states)
+	for _, r := range endedIn(states) {
 		last = max(last, r.last)
 	}
 	return last

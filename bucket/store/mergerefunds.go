@@ -39,10 +39,12 @@ type refundExchange struct {
 	// ours and theirs are the current branches of the partition and of the incoming copy. Both are
 	// 0 if the merge only takes the larger debt.
 	ours, theirs uint64
+	theirLast    uint64        // the incoming copy has been on no later branch
 	isSum        bool          // the two were on different branches before the merge
 	ended        endedBranches // of both copies
 
-	canceled []Reserved // open in one copy, and canceled in the other
+	canceled    []Reserved // open in one copy, and canceled in the other
+	addedShares []*State   // records that the incoming copy needs for its missing refunds
 }
 
 // run applies the incoming copy's refunds to the partition, and returns that copy with the
@@ -59,7 +61,7 @@ func (x *refundExchange) run(states []State, reserved []Reserved) ([]State, []Re
 		}
 	}
 	if len(missing) == 0 {
-		return x.withEmptyShares(states, reserved), reserved
+		return states, reserved
 	}
 	states, reserved = slices.Clone(states), slices.Clone(reserved)
 	byKey, open := map[string]*State{}, map[string][]*Reserved{}
@@ -80,22 +82,10 @@ func (x *refundExchange) run(states []State, reserved []Reserved) ([]State, []Re
 			x.refundIncoming(byKey[key], byKey, open[key], refunds)
 		}
 	}
-	return x.withEmptyShares(states, reserved), reserved
-}
-
-// withEmptyShares adds a share of 0 for the branch of each incoming settlement, unless there is one.
-// A copy omits empty shares, so the merge would keep a local negative one that later spend has
-// made up for.
-func (x *refundExchange) withEmptyShares(states []State, reserved []Reserved) []State {
-	states = slices.Clip(states)
-	for i := range reserved {
-		r := &reserved[i]
-		if st := (State{Key: r.Key, Limit: r.Limit}); x.theirs != 0 && r.SettledOn != 0 && hasAccount(&st) {
-			st.Key = shareKey(accountOf(&st), shareID{branch: r.SettledOn})
-			states = append(states, st) // account.addShare ignores a repeated record
-		}
+	for _, st := range x.addedShares {
+		states = append(states, *st)
 	}
-	return states
+	return states, reserved
 }
 
 // compare reconciles the incoming reservation r with the local one. If the local copy lacks a
@@ -190,7 +180,7 @@ func (x *refundExchange) refundIncoming(st *State, byKey map[string]*State, open
 		delete(refunds, r.ID)
 		units := min(plan.Units(m.tokens), most)
 		if m.branch != 0 && hasAccount(st) {
-			units = lowerShare(byKey[shareKey(accountOf(st), shareID{branch: m.branch})], units)
+			units = x.lowerShare(st, byKey, m.branch, units)
 		}
 		counted := min(countedPart(units, most, plan.Units(r.Charged), st.Waived), st.Debt)
 		st.Debt -= counted
@@ -205,14 +195,18 @@ func (x *refundExchange) refundIncoming(st *State, byKey map[string]*State, open
 	}
 }
 
-// lowerShare subtracts up to units from a share's record, and returns how many. A copy without the
-// record has no spend on that branch, so the merge keeps the other copy's share with its refund.
-func lowerShare(record *State, units int64) int64 {
-	if record == nil {
+// lowerShare subtracts units from st's share of branch, and returns how many. If its copy cannot have
+// been on that branch, it subtracts none: the merge keeps the other copy's share with its refund.
+func (x *refundExchange) lowerShare(st *State, byKey map[string]*State, branch uint64, units int64) int64 {
+	if branch > x.theirLast || units == 0 {
 		return 0
 	}
-	units = min(units, record.Debt)
-	record.Debt -= units
+	key := shareKey(accountOf(st), shareID{branch: branch, isNegative: true})
+	if byKey[key] == nil {
+		byKey[key] = &State{Key: key, Limit: st.Limit, Left: st.Left}
+		x.addedShares = append(x.addedShares, byKey[key])
+	}
+	byKey[key].Debt += units
 	return units
 }
 

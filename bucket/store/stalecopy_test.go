@@ -194,6 +194,32 @@ func TestRefundInEmptyShareCountsOnce(t *testing.T) {
 	k.eachMerge(holder, refunded, func(s *Store) { k.expectDebt(s, 3+4+6, "with the negative share") })
 }
 
+// No record says on which branch a rollback was, and the holder has none of its empty share.
+func TestNegativeShareDoesNotOutliveEmptyOne(t *testing.T) {
+	k := reservedKey{t, mustParse(t, "quota 100")}
+	holder := k.start(3)
+	k.must(holder.Branch(0, 0, 2))
+	k.rollBack(holder, 1)
+	stale := k.merge(holder)
+	k.spend(holder, 10)
+	k.must(holder.Branch(0, 0, 3))
+	k.eachMerge(stale, holder, func(s *Store) { k.expectDebt(s, 3+10, "after the merge") })
+}
+
+// The other side has a later branch, so its missing share counts as 0, less the settlement that it lacks.
+func TestSettlementInNegativeShareKeepsRefund(t *testing.T) {
+	k := reservedKey{t, mustParse(t, "quota 100")}
+	holder := k.start(3)
+	other := k.merge(holder)
+	k.must(errors.Join(holder.Branch(0, 0, 2), other.Branch(0, 0, 3)))
+	k.settle(holder, 4)
+	k.spend(other, 7)
+	k.eachMerge(holder, other, func(s *Store) {
+		k.expectDebt(s, 3+4+7, "after the merge")
+		k.expectDebt(k.merge(s, other, holder), 3+4+7, "merged again")
+	})
+}
+
 // Older releases do not send the branch of a settlement, nor the refunds of an ID's earlier rounds.
 // The key is then short by at most that refund.
 func TestSettlementFromOlderReleaseNeverUndercounts(t *testing.T) {
@@ -269,7 +295,7 @@ func TestReusedIDNeverRefundsMoreThanWasReturned(t *testing.T) {
 	}
 }
 
-// Whatever a holder does after a copy without negative shares was taken, a merge with that copy and
+// Whatever a holder does after a copy was taken, a merge with that copy and
 // the repeated rollbacks never leave less than the true debt.
 func TestStaleCopyNeverRefundsTwice(t *testing.T) {
 	k := reservedKey{t, mustParse(t, "quota 1000")}
@@ -298,7 +324,7 @@ func TestStaleCopyNeverRefundsTwice(t *testing.T) {
 			}
 		}
 		run("spend", "roll back", "settle", "reserve")
-		run("spend", "branch", "reserve")
+		run("spend", "branch", "roll back", "settle", "reserve")
 		stale, own := k.merge(holder), int64(0)
 		run("spend", "branch", "roll back", "settle", "reserve")
 		if rapid.Bool().Draw(rt, "the stale copy serves") {
