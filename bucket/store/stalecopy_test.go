@@ -220,6 +220,34 @@ func TestSettlementInNegativeShareKeepsRefund(t *testing.T) {
 	})
 }
 
+// A merge sees each branch's net spend, not the refunds in it. So if both copies have refunded one
+// charge, each on its own branch, the sum may count that refund twice, or not at all.
+func TestSameRefundOnTwoBranchesCountsAtMostTwice(t *testing.T) {
+	k := reservedKey{t, mustParse(t, "quota 100")}
+	for name, refund := range map[string]func(*Store){
+		"settlement": func(s *Store) { k.settle(s, 0) },
+		"rollback":   func(s *Store) { k.rollBack(s, 1) },
+	} {
+		for _, spent := range []struct{ holder, successor int64 }{{0, 0}, {4, 0}, {20, 0}, {0, 15}, {20, 15}} {
+			holder := k.start(3)
+			successor := k.merge(holder)
+			refund(holder)
+			k.spend(holder, spent.holder)
+			k.must(successor.Branch(0, 0, 2))
+			refund(successor)
+			k.spend(successor, spent.successor)
+			want := 3 + spent.holder + spent.successor
+			k.eachMerge(successor, holder, func(s *Store) {
+				for _, got := range []int64{k.debt(s), k.debt(k.merge(s, holder, successor))} {
+					if got < want-10 || got > want+10 {
+						t.Errorf("%s, %+v: the key owes %d, want %d give or take the refund of 10", name, spent, got, want)
+					}
+				}
+			})
+		}
+	}
+}
+
 // Older releases do not send the branch of a settlement, nor the refunds of an ID's earlier rounds.
 // The key is then short by at most that refund.
 func TestSettlementFromOlderReleaseNeverUndercounts(t *testing.T) {
