@@ -173,5 +173,5 @@ func (c *closer) copyInTransit(now bucket.Instant, part int, number planNumber, 
 	if closing := s.table.find(part, copied.Key); closing == nil || closing.bucket.Debt() != r.Debt {
 		return nil
 	}
-	return s.reservations.importOne(now, part, number, &copied, false)
+	return s.reservations.importOne(now, part, number, &copied, origin{})
 }

@@ -144,7 +144,7 @@ func TestResentOldReservationKeepsNewerRefunds(t *testing.T) {
 		spendBudget(t, s, endOfDayOne-1, r)
 		r.ID = "new"
 		spendBudget(t, s, endOfDayOne, r)
-		followErr := s.FollowReserved(endOfDayOne, 0, s.ExportReserved(endOfDayOne, 0)[:1])
+		followErr := s.FollowReserved(endOfDayOne, 0, s.ExportReserved(endOfDayOne, 0)[:1], false)
 		_, err := s.Settle(endOfDayOne, 0, &bucket.Settlement{Key: key, ID: "new", Cost: 5})
 		if st, _ := s.State(endOfDayOne, 0, key); st.Debt != 5 || followErr != nil || err != nil {
 			t.Errorf("%s has spent %d, expected 5; %v, %v", key, st.Debt, followErr, err)
@@ -171,7 +171,7 @@ func TestClosingMatchesBill(t *testing.T) {
 				if c.Replaces {
 					apply = replica.Replace
 				}
-				check(apply(now+skew, 0, []State{c.State}), replica.FollowReserved(now+skew, 0, c.Reserved))
+				check(apply(now+skew, 0, []State{c.State}), replica.FollowReserved(now+skew, 0, c.Reserved, false))
 				s.Acknowledge(&c)
 			}
 		}

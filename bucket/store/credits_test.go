@@ -229,7 +229,7 @@ func TestReplicaCountsHiddenRefund(t *testing.T) {
 	replicate := func() {
 		change, _ := holder.Change(now, 0, "k", "", false)
 		must(replica.s.Replace(now, 0, []State{change.State}))
-		must(replica.s.FollowReserved(now, 0, change.Reserved))
+		must(replica.s.FollowReserved(now, 0, change.Reserved, false))
 	}
 	holder.Track(true)
 	first, err := holder.TakeFor(now, []Item{{Request: r}}, Attempt{1, 1})

@@ -107,7 +107,7 @@ func benchmarkCalls(b *testing.B, open, keys int) {
 		}
 		must(follow(now, part, []State{c.State}))
 		must(heir.ImportIDs(now, part, c.IDs))
-		must(heir.FollowReserved(now, part, c.Reserved))
+		must(heir.FollowReserved(now, part, c.Reserved, false))
 		holder.Acknowledge(&c)
 	}
 	for call := range open {

@@ -3,6 +3,7 @@ package store
 import (
 	"cmp"
 	"fmt"
+	"time"
 
 	"github.com/noriahq/noria/bucket"
 	"github.com/noriahq/noria/bucket/internal/steps"
@@ -49,7 +50,7 @@ type incomingReservation struct {
 	isSameQuota bool // its limit is a quota or fixed window, and this store is the replica
 }
 
-func (rs *reservations) importOne(now bucket.Instant, part int, plan planNumber, r *Reserved, isReplica bool) error {
+func (rs *reservations) importOne(now bucket.Instant, part int, plan planNumber, r *Reserved, from origin) error {
 	i := rs.table.shardIndex(part)
 	rs.ensureShard(i)
 	res := &reservation{plan: plan, round: r.Round, cost: r.Cost, take: steps.TakeID(r.Step), until: now + bucket.Instant(min(r.Left, bucket.MaxReserve))}
@@ -66,7 +67,7 @@ func (rs *reservations) importOne(now bucket.Instant, part int, plan planNumber,
 	case r.Left <= 0:
 		res.state, res.until = expired, res.until+bucket.Instant(SettleGrace)
 	}
-	incoming := incomingReservation{r, isReplica && hasPeriod(rs.plans.at(plan))}
+	incoming := incomingReservation{r, from.isHolder && hasPeriod(rs.plans.at(plan))}
 	switch old := rs.find(now, part, r.Key, r.ID); {
 	case old == nil || old.round < res.round:
 	case res.hasLapsed: // old may have been renewed
@@ -75,11 +76,22 @@ func (rs *reservations) importOne(now bucket.Instant, part int, plan planNumber,
 		rs.remove(i, old)
 	case old.round == res.round && old.state == expired && res.state == active: // the other store got a renewal in time
 		rs.remove(i, old)
+	case old.hasEnded() && res.state == active && rs.plans.at(plan).HasSlots() && from.mayHaveForgotten(now, old):
+		rs.remove(i, old)
 	default:
 		rs.merge(now, part, incoming, old, res)
 		return nil
 	}
 	return rs.importNew(now, part, incoming, res)
+}
+
+// replicaLag is how much longer than its holder a replica may retain an ended reservation.
+const replicaLag = 10 * time.Second
+
+// mayHaveForgotten reports whether o may have evicted or stopped retaining ended. It then counts the
+// rounds of that ID from 1 again, so a new use looks like a delayed message.
+func (o origin) mayHaveForgotten(now bucket.Instant, ended *reservation) bool {
+	return o.isLatest || o.isHolder && ended.until.Sub(now) < replicaLag
 }
 
 // merge merges res, built from r, into old, which has the same key and ID and at least the same

@@ -65,21 +65,28 @@ func (s *Store) ExportReserved(now bucket.Instant, part int) []Reserved {
 // It continues past failures and returns the first error, which wraps ErrKey, ErrID, ErrLimit,
 // ErrReserve, ErrFull at several times MaxReservations, or ErrMoved for a nonexistent partition.
 func (s *Store) ImportReserved(now bucket.Instant, part int, all []Reserved) error {
-	return s.importAllReserved(now, part, all, false)
+	return s.importAllReserved(now, part, all, origin{})
 }
 
 // FollowReserved is ImportReserved for the replica of a partition, whose buckets come from Follow and Replace.
-func (s *Store) FollowReserved(now bucket.Instant, part int, all []Reserved) error {
-	return s.importAllReserved(now, part, all, true)
+// isLatest means that nothing newer has arrived from the holder. An active slot then replaces an ended one of any round.
+func (s *Store) FollowReserved(now bucket.Instant, part int, all []Reserved, isLatest bool) error {
+	return s.importAllReserved(now, part, all, origin{isHolder: true, isLatest: isLatest})
 }
 
-func (s *Store) importAllReserved(now bucket.Instant, part int, all []Reserved, isReplica bool) error {
+// An origin says where imported reservations come from. The zero value is a diverged copy.
+type origin struct {
+	isHolder bool // this store is the replica
+	isLatest bool // no newer message has arrived
+}
+
+func (s *Store) importAllReserved(now bucket.Instant, part int, all []Reserved, from origin) error {
 	if !s.table.hasPartition(part) {
 		return ErrMoved
 	}
 	var first error
 	for i := range all {
-		if err := s.importReserved(now, part, &all[i], isReplica); err != nil && first == nil {
+		if err := s.importReserved(now, part, &all[i], from); err != nil && first == nil {
 			first = err
 		}
 	}
@@ -112,7 +119,7 @@ func (r *Reserved) isPastRetention() bool {
 }
 
 // importReserved imports a reservation or a hold.
-func (s *Store) importReserved(now bucket.Instant, part int, r *Reserved, isReplica bool) error {
+func (s *Store) importReserved(now bucket.Instant, part int, r *Reserved, from origin) error {
 	if err := r.check(); err != nil {
 		return err
 	}
@@ -135,5 +142,5 @@ func (s *Store) importReserved(now bucket.Instant, part int, r *Reserved, isRepl
 		}
 		return nil
 	}
-	return cmp.Or(s.reservations.importOne(now, part, plan, r, isReplica), s.closer.copyInTransit(now, part, plan, r))
+	return cmp.Or(s.reservations.importOne(now, part, plan, r, from), s.closer.copyInTransit(now, part, plan, r))
 }

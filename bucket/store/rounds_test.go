@@ -43,7 +43,7 @@ func TestLateRollbackKeepsSlotOfRetry(t *testing.T) {
 		},
 		"failover": func(t *testing.T, s *Store) (*Store, bucket.Instant) {
 			heir := storeOf(t, config)
-			if err := heir.FollowReserved(0, 0, s.ExportReserved(0, 0)); err != nil {
+			if err := heir.FollowReserved(0, 0, s.ExportReserved(0, 0), false); err != nil {
 				t.Fatal(err)
 			}
 			return heir, second
@@ -99,7 +99,7 @@ func TestReplicaFollowsSlotAcrossExpiry(t *testing.T) {
 	config := Config{Partitions: 1}
 	follow := func(heir *Store, now bucket.Instant, all []Reserved) {
 		t.Helper()
-		if err := heir.FollowReserved(now, 0, all); err != nil {
+		if err := heir.FollowReserved(now, 0, all, false); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -127,5 +127,39 @@ func TestReplicaFollowsSlotAcrossExpiry(t *testing.T) {
 	follow(holder, 120*ms, lapsed)
 	if !isTaken(heir, 200*ms) || !isTaken(holder, 200*ms) {
 		t.Error("a copy that expired has ended a renewed slot")
+	}
+}
+
+// A holder that has forgotten a released slot counts its ID's rounds from 1 again.
+func TestReplicaFollowsSlotWithForgottenID(t *testing.T) {
+	const lag = 50 * bucket.Instant(time.Millisecond)
+	for name, tt := range map[string]struct {
+		at       bucket.Instant
+		others   int // released slots, which evict the first at the holder
+		isLatest bool
+		isTaken  bool
+	}{
+		"past retention":  {at: bucket.Instant(endedRetention), isTaken: true},
+		"evicted":         {at: second, others: 3, isLatest: true, isTaken: true},
+		"delayed message": {at: second},
+	} {
+		holder, heir := storeOf(t, Config{Partitions: 1, MaxReservations: 2}), storeOf(t, Config{Partitions: 1})
+		ann := slotRequest(t, "ann", time.Hour)
+		isAdmitted(t, holder, 0, ann, Attempt{})
+		message := holder.ExportReserved(0, 0)
+		settle(t, holder, 0, "ann", 0)
+		noErrors(t, heir.FollowReserved(lag, 0, holder.ExportReserved(0, 0), true))
+		for i := range tt.others {
+			reserve(t, holder, 0, ann.Limit, 1, fmt.Sprint(i), time.Minute)
+			settle(t, holder, 0, fmt.Sprint(i), 0)
+		}
+		if tt.isTaken {
+			isAdmitted(t, holder, tt.at, ann, Attempt{})
+			message = holder.ExportReserved(tt.at, 0)
+		}
+		noErrors(t, heir.FollowReserved(tt.at, 0, message, tt.isLatest))
+		if got := !isAdmitted(t, heir, tt.at+second, slotRequest(t, "bob", time.Minute), Attempt{}); got != tt.isTaken {
+			t.Errorf("%s: the slot is taken at the replica: %t, want %t", name, got, tt.isTaken)
+		}
 	}
 }

@@ -101,7 +101,7 @@ func (k *timedKey) replicate(to *store.Store, inOrder bool) {
 			apply = to.Replace
 		}
 		k.must(apply(k.now, 0, []store.State{c.State}))
-		k.must(to.FollowReserved(k.now, 0, c.Reserved))
+		k.must(to.FollowReserved(k.now, 0, c.Reserved, false))
 		k.store.Acknowledge(&c)
 	}
 }

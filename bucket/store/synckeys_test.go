@@ -64,7 +64,7 @@ func (f *failover) try(s *Store, c *failoverCall) Attempt {
 
 func (f *failover) replicate(from, to *Store, c *failoverCall) {
 	change, _ := from.Change(0, 0, c.Key, c.ID, false)
-	f.must(to.Replace(0, 0, []State{change.State}), to.ImportIDs(0, 0, change.IDs), to.FollowReserved(0, 0, change.Reserved))
+	f.must(to.Replace(0, 0, []State{change.State}), to.ImportIDs(0, 0, change.IDs), to.FollowReserved(0, 0, change.Reserved, false))
 }
 
 // serve runs the holder's last moments. The replica gets the first calls, but not always their responses.

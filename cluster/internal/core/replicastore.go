@@ -42,6 +42,7 @@ func (s *replicaStore) apply(now bucket.Instant, p int, pl *Parcel, seq uint64, 
 	check(s.config.Replicas.Follow(now, p, pl.States))
 	from := versionAt(pl.Term, seq)
 	s.importIDs(now, p, from, pl.IDs)
+	isLatest := ordered && pl.Chunks == 0 // later changes may overtake the chunks of a full copy
 	one := s.oneState[:]
 	for i := range pl.Changes {
 		c := &pl.Changes[i]
@@ -53,12 +54,12 @@ func (s *replicaStore) apply(now bucket.Instant, p int, pl *Parcel, seq uint64, 
 		}
 		s.importIDs(now, p, from, c.IDs)
 		if len(c.Reserved) > 0 {
-			hadRoom = s.importReserved(now, p, c.Reserved) && hadRoom
+			hadRoom = s.importReserved(now, p, c.Reserved, isLatest) && hadRoom
 		}
 	}
 	clear(one)
 	if len(pl.Reserved) > 0 {
-		hadRoom = s.importReserved(now, p, pl.Reserved) && hadRoom
+		hadRoom = s.importReserved(now, p, pl.Reserved, isLatest) && hadRoom
 	}
 	return hadRoom
 }
@@ -86,8 +87,8 @@ func (s *replicaStore) importIDs(now bucket.Instant, p int, from version, ids []
 }
 
 // importReserved must follow the import of the reservations' buckets.
-func (s *replicaStore) importReserved(now bucket.Instant, p int, all []store.Reserved) (hadRoom bool) {
-	return !errors.Is(s.config.Replicas.FollowReserved(now, p, all), bucket.ErrFull)
+func (s *replicaStore) importReserved(now bucket.Instant, p int, all []store.Reserved, isLatest bool) (hadRoom bool) {
+	return !errors.Is(s.config.Replicas.FollowReserved(now, p, all, isLatest), bucket.ErrFull)
 }
 
 // drop hides the replica of p. Deletion is left to purge, because one step may drop thousands.

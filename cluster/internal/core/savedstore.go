@@ -136,6 +136,6 @@ func (s *savedStore) importParcel(now, then bucket.Instant, pl *Parcel) {
 	}
 	_ = s.config.Saved.ImportIDs(now, p, pl.IDs)
 	if len(pl.Reserved) > 0 {
-		_ = s.config.Saved.FollowReserved(then, p, pl.Reserved)
+		_ = s.config.Saved.FollowReserved(then, p, pl.Reserved, false) // the journal also has delayed messages
 	}
 }
