@@ -166,7 +166,7 @@ func (c *checker) lowestLevels(k *keyHistory, mayCost func(*keyHistory, *Call) b
 func (c *checker) releasedAt(k *keyHistory, call keyCall) time.Duration {
 	all := k.settlements[call.id()]
 	i := slices.IndexFunc(all, func(s *Call) bool { return s.IsKnown || k.isLateRetry(s) && !c.mayForgetID(k, s) })
-	if i < 0 || !call.isCharged() || c.mayUndoSettlement(k, call, all[i]) {
+	if i < 0 || !call.isCharged() || mayUndoSettlement(call, all[i]) {
 		return forever
 	}
 	return all[i].to

@@ -273,20 +273,10 @@ func (m *model) leavesWithoutQuorum(c *Call) bool {
 	})
 }
 
-// mayUndoSettlement reports whether a copy in which a reservation was open may be merged later. If
-// its holder "returns, each key keeps the higher usage", so "the full reservation stays charged".
-func (m *model) mayUndoSettlement(k *keyHistory, c keyCall, settlement *Call) bool {
-	open := settlement.attempts()
-	return slices.ContainsFunc(c.losses, func(l loss) bool { return l.missing.from <= open.to }) ||
-		k.Limit.Window != bucket.Concurrency && len(m.returningHolders(k, open)) > 0
-}
-
-// returningHolders returns the faults during s of a key's holders whose copies may return.
-func (m *model) returningHolders(k *keyHistory, s span) []*fault {
-	return filter(m.faults, func(f *fault) bool {
-		wasHolder := func(p Placement) bool { return p.Holders&m.setOf(f.node) != 0 }
-		return f.overlaps(s) && (!f.isFatal() || m.State) && slices.ContainsFunc(k.during(s), wasHolder)
-	})
+// mayUndoSettlement reports whether the reservation's charge may have been missing when it was settled.
+// Otherwise "a settlement of the last two minutes keeps its refund", even if an older copy returns.
+func mayUndoSettlement(c keyCall, settlement *Call) bool {
+	return slices.ContainsFunc(c.losses, func(l loss) bool { return l.missing.from <= settlement.to })
 }
 
 // A loss is spend that the cluster may forget.

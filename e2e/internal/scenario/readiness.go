@@ -14,8 +14,11 @@ const Readiness Rule = "readiness"
 const (
 	probeInterval = 250 * time.Millisecond
 
-	// Readiness may lag behind the responses by readinessLag: a fence, and the time to confirm an outage.
-	readinessLag = fenceTime + time.Second
+	// readinessLag is the longest time within which "a gateway follows" the holders.
+	readinessLag = 3 * time.Second
+
+	// outageWait is from "Once a holder has lacked a quorum for 2.25 s, on_lost decides without waiting".
+	outageWait = fenceTime + time.Second
 
 	// minEvidence is how many responses show that a node serves all keys, or none.
 	minEvidence = 5
@@ -93,12 +96,11 @@ func (m *model) gaps(checks []Call, s span, matches func(*Call) bool) (all []spa
 	return all
 }
 
-// checkWaits follows "Once a node has lacked a quorum for 2.25 s, on_lost decides without waiting".
-// The node has reported an outage throughout s. A holder that starts may end it, so checks wait for
-// that holder as long again.
+// checkWaits verifies that checks stop waiting at a node that reports an outage throughout s, "unless
+// a holder that it reaches still waits too", as one does that has just started.
 func (c *checker) checkWaits(v *Verdict, checks []Call, s span) {
 	for _, call := range checks {
-		isOverdue := call.from > s.from+readinessLag && c.next(call.from-readinessLag, is(Start)) > call.to
+		isOverdue := call.from > s.from+outageWait && c.next(call.from-outageWait, is(Start)) > call.to
 		if isOverdue && min(call.to, s.to)-call.from > shortTimeout {
 			c.report(Readiness, call.to, "%s has said %q since %v, but waited: %v", v.Node, v.Text, s.from, &call)
 			return

@@ -43,7 +43,7 @@ func (g *generator) crashLoop(pair []string) {
 func (g *generator) splitEvenly() {
 	g.withGateway(func() {
 		g.emit(Split, g.sample(len(g.live)/2)...)
-		g.wait(2*readinessLag + g.duration(time.Second))
+		g.wait(holderWait + g.duration(time.Second))
 		g.emit(Heal)
 	})
 }
@@ -59,7 +59,7 @@ func (g *generator) restartTooFew() {
 		}
 		last := len(names) - 1
 		g.emit(Start, names[:last]...)
-		g.wait(2*readinessLag + g.duration(time.Second))
+		g.wait(holderWait + g.duration(time.Second))
 		g.emit(Start, names[last])
 	})
 }
