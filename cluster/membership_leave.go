@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"sync"
 	"time"
@@ -41,7 +42,7 @@ func (n *Node) Leave(ctx context.Context) (err error) {
 		return err
 	}
 	defer func() { //nolint:contextcheck // the rest is saved even if ctx has ended
-		err = errors.Join(err, n.evacuator.Err(), n.saver.SaveLast(), n.ledger.Flush())
+		err = errors.Join(n.evacuator.Err(), n.saver.SaveLast(), n.ledger.Flush(), err)
 	}()
 	refunding, cancel := withHalfOfTime(ctx, timing.RefundFor)
 	defer cancel()
@@ -57,7 +58,9 @@ func (n *Node) Leave(ctx context.Context) (err error) {
 	if !n.evacuator.HasBegun() { // buckets may have come back meanwhile, if every holder in the view is leaving
 		n.evacuator.SendCopies(n.guard.Context(ctx))
 	}
-	err = n.self.openGossip().Leave(ctx)
+	if err = n.self.openGossip().Leave(ctx); err != nil {
+		err = fmt.Errorf("announce the departure: %w", err)
+	}
 	if wasLast {
 		n.serveLateSuccessor(ctx, silentErr)
 	}

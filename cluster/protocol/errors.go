@@ -20,7 +20,7 @@ var (
 	ErrMismatch    = errors.New("node is incompatible with this cluster")
 	ErrStateDir    = errors.New("cannot open the state directory")
 	ErrNotSaved    = errors.New("buckets could not be saved")
-	ErrBucketsLost = errors.New("buckets were lost")
+	ErrBucketsLost = errors.New("buckets may be lost")
 	ErrTooLate     = errors.New("wait would exceed the deadline")
 	ErrNotLent     = errors.New("the key's holder did not grant a lease")
 	ErrAlive       = errors.New("member is alive")

@@ -149,7 +149,7 @@ func (f *Fleet) linger(c *cancellation) {
 	}
 }
 
-// Close hands off the node's buckets and stops it, within 20 s. It returns the node's errors,
+// Close hands off the node's buckets and stops it, in about 20 s at most. It returns the node's errors,
 // including an earlier failure, and cluster.ErrBucketsLost if no staying instance responded in time.
 // Later requests get its share of the refill; see Check.
 //
