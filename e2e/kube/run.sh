@@ -13,8 +13,9 @@ build() {
 	grep -q 'verbose(' "$RIG/src/main.go" && grep -q tierOf "$RIG/src/main.go" && grep -q 'crashing(' "$RIG/src/main.go" &&
 		! grep -q 'Key: address' "$RIG/src/main.go" ||
 		{ echo 'the example has changed: update the sed command in run.sh' >&2; exit 1; }
-	cp "$here/testdata/switches.go" "$RIG/src"
-	"${GO:-go}" build -o "$RIG/images/orders" "$RIG"/src/*.go
+	# The overlay puts it beside switches.go, which imports an internal package.
+	printf '{"Replace": {"e2e/kube/testdata/main.go": "%s"}}' "$RIG/src/main.go" >"$RIG/src/overlay.json"
+	"${GO:-go}" build -overlay "$RIG/src/overlay.json" -o "$RIG/images/orders" ./e2e/kube/testdata
 	"${GO:-go}" build -o "$RIG/images/noria" ./cmd/noria
 	"${GO:-go}" build -o "$RIG/images/sidecar" "$here/testdata/sidecar"
 }
