@@ -29,6 +29,10 @@ type minority struct {
 	since    bucket.Instant       // the last exclusion, or when this node last lacked partitions
 	term     Term                 // at which held partitions continue on a new branch, or 0
 
+	// A voter has disappeared at missingAt, and no quorum has responded since: see onMissing.
+	isUnconfirmed bool
+	missingAt     bucket.Instant
+
 	// separated has the holders that earlier minorities dropped. They may still be serving, and
 	// split again.
 	separated      []ring.Member
@@ -54,18 +58,31 @@ func (n *Core) onExcluded(now bucket.Instant, id ring.Member) {
 	if len(m.dropped) < quorum.MaxMissing {
 		m.dropped[id] = true
 	}
-	n.compareSides(now)
+	if n.compareSides() {
+		n.beginMinorityEra(now)
+	}
 }
 
 // onMissing handles a voter that has disappeared without evidence of its exit. It may be with the
-// dropped ones, whose side may then lead: see forks.go.
+// dropped ones, whose side may then lead: see forks.go. The new era waits until a quorum responds.
+// If this node is only cut off, its outdated buckets would otherwise outrank their successor's.
 func (n *Core) onMissing(now bucket.Instant) {
 	if n.saved.isPersistent || n.Gateway {
 		return
 	}
 	n.undropReturned("")
-	if len(n.minority.dropped) > 0 {
-		n.compareSides(now)
+	if m := &n.minority; len(m.dropped) > 0 && n.compareSides() {
+		m.isUnconfirmed, m.missingAt = true, now
+	}
+}
+
+// confirmMinority completes onMissing.
+func (n *Core) confirmMinority(now bucket.Instant) {
+	if m := &n.minority; m.isUnconfirmed && n.IsDeciding(now) && n.voters.ConfirmedAt(nil) >= m.missingAt {
+		m.isUnconfirmed = false
+		if n.compareSides() {
+			n.beginMinorityEra(now)
+		}
 	}
 }
 
@@ -82,11 +99,10 @@ func (n *Core) undropReturned(id ring.Member) {
 }
 
 // compareSides prepares for a split brain. Without a quorum of the recent voters, this node branches
-// the partitions that it starts. The dropped ones may start this node's partitions without a branch,
-// so it branches those too. Even half of the voters can, as a quorum of a smaller set. One of a pair
-// has lost its quorum with the other, and branches as it starts its own partitions again. A needless
-// branch would use up one of a quota's few per-branch spend records (store.Lineage.Shares).
-func (n *Core) compareSides(now bucket.Instant) {
+// the partitions that it starts. The result says whether the others may be a quorum, which would start
+// this node's partitions without a branch. Even half of the voters can be one, of a smaller set. One of
+// a pair has lost its quorum with the other, and branches as it starts its own partitions again.
+func (n *Core) compareSides() (othersMayBeQuorum bool) {
 	m := &n.minority
 	// Seen counts the voters that are present, and Size all voters.
 	others := n.Size() - n.voters.Seen()
@@ -96,8 +112,13 @@ func (n *Core) compareSides(now bucket.Instant) {
 		}
 	}
 	m.isActive = m.isActive || n.restart.isActive || n.voters.Seen() <= others
-	othersMayBeQuorum := others > n.voters.Seen() || others == n.voters.Seen() && others > 1
-	if m.term == 0 && othersMayBeQuorum {
+	return others > n.voters.Seen() || others == n.voters.Seen() && others > 1
+}
+
+// beginMinorityEra branches the held partitions, once per split. A needless branch would use up one of
+// a quota's few per-branch spend records (store.Lineage.Shares).
+func (n *Core) beginMinorityEra(now bucket.Instant) {
+	if m := &n.minority; m.term == 0 {
 		for p := range n.parts {
 			m.term = max(m.term, n.parts[p].term)
 		}

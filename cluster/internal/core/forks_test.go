@@ -261,6 +261,29 @@ func TestSpendIsSummedAfterLongEvenSplit(t *testing.T) {
 	c.expectSpend()
 }
 
+// A node that is cut off soon after an exclusion has no quorum. With a later era, it would depose its
+// successors when it returns, and serve its outdated buckets until theirs are merged.
+func TestCutOffNodeDoesNotOutrankMajority(t *testing.T) {
+	c := startForkCluster(t, false, "a", "b", "c", "d", "e", "f")
+	c.spend(0)
+	c.crash("f")
+	c.hosts["a"].side = 1
+	c.views["a"] = c.views["a"][:3] // gossip drops the others one by one
+	c.updateView("a")
+	c.wait("100ms")
+	c.gossip()
+	c.wait("5s")
+	c.spend(0)
+	for p := range simPartitions {
+		if cutOff, majority := c.cores["a"].parts[p].term, c.cores["b"].parts[p].term; cutOff.era() > majority.era() {
+			t.Errorf("partition %d has the term %x at the cut-off node, and %x in the majority", p, cutOff, majority)
+		}
+	}
+	c.run("repair", "a")
+	c.wait("5s")
+	c.expectSpend()
+}
+
 // The majority keeps spending on the common branch, and restarts its nodes one by one.
 func TestNewProcessesThatBringCopiesAreMergedFirst(t *testing.T) {
 	c := startForkCluster(t, false, "a", "b", "c")

@@ -12,6 +12,7 @@ func (n *Core) Tick(now bucket.Instant) {
 	n.expireMinority(now) // precautions against a split brain
 	n.assemblies.expire(now)
 	n.updateFence(now)
+	n.confirmMinority(now)
 	updateRecovery(n, now)
 	n.detectStall(now)
 	n.expireRoutes(now)
