@@ -95,6 +95,8 @@ func (n *Node) serveLateSuccessor(ctx context.Context, silentErr error) {
 }
 
 // withHalfOfTime returns a context that ends after timeout, or after half of ctx's remaining time.
+//
+//nolint:unparam // its callers' bounds are independent, although equal
 func withHalfOfTime(ctx context.Context, timeout time.Duration) (context.Context, context.CancelFunc) {
 	if end, ok := ctx.Deadline(); ok {
 		timeout = min(timeout, time.Until(end)/2)

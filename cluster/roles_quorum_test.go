@@ -222,8 +222,8 @@ func TestGatewayKeepsQuorumWhileHolderDecides(t *testing.T) {
 		}},
 		"only holder is replaced": {"a", func(f *gatewayCluster) { f.Add("b"); f.Leave("a") }},
 		"slow holders": {"a b c", func(f *gatewayCluster) {
-			for _, oneWay := range []time.Duration{100, 200, 300, 500, 800, 1} {
-				f.Net.SetLatency(oneWay * time.Millisecond)
+			for _, oneWay := range []int{100, 200, 300, 500, 800, 1} {
+				f.Net.SetLatency(time.Duration(oneWay) * time.Millisecond)
 				time.Sleep(3 * time.Second)
 			}
 		}},

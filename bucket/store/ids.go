@@ -22,9 +22,9 @@ type ChargedID struct {
 }
 
 // IsSyncBlock reports whether c lists a sync key that has a Sync block: see Store.FreezeChanged.
-func (c *ChargedID) IsSyncBlock() bool { return c.Refunded && c.ID == syncBlockID }
+func (r *ChargedID) IsSyncBlock() bool { return r.Refunded && r.ID == syncBlockID }
 
-func (c *ChargedID) listsSyncKey() bool { return c.Refunded && c.ID == syncKeyID || c.IsSyncBlock() }
+func (r *ChargedID) listsSyncKey() bool { return r.Refunded && r.ID == syncKeyID || r.IsSyncBlock() }
 
 // A Store remembers one ID of NewCostID for every costIDShare other IDs.
 const costIDShare = 4

@@ -201,7 +201,7 @@ func (w *joinTransport) routeStreams(ctx context.Context, serve func(io.Reader, 
 			select {
 			case w.streams <- stream:
 			case <-ctx.Done():
-				stream.Close()
+				_ = stream.Close()
 				return
 			}
 		}

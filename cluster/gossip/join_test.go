@@ -365,7 +365,7 @@ func (slowStart) ModelList(c *memberlist.Config) gossip.MemberList {
 func TestJoinFindsSeedThatIsStillStarting(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newTestCluster(t)
-		seed := f.start("seed", "", func(c *gossip.Config) { c.Transport = slowStart{c.Transport.(memberlist.NodeAwareTransport)} })
+		seed := f.start("seed", "", func(c *gossip.Config) { c.Transport = slowStart{c.Transport} })
 		joiner := f.start("joiner", "")
 		f.join(joiner, seed)
 		f.awaitMembers([]*node{seed, joiner}, joiner, seed)

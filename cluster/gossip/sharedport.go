@@ -49,7 +49,7 @@ func (g *Gossip) takeSharedPort(ctx context.Context, w *joinTransport) {
 				g.config.Logger.Info("took over the seed's port", "address", listener.Addr().String())
 				defer context.AfterFunc(ctx, func() { listener.Close() })()
 				s.acceptStreams(listener)
-				listener.Close() // waits for the concurrent call, so that the port is free when Run returns
+				_ = listener.Close() // waits for the concurrent call, so that the port is free when Run returns
 				return
 			}
 		}

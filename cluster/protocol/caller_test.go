@@ -8,7 +8,7 @@ import (
 )
 
 // An overdue context is past its deadline, but its timer has not run.
-type overdue struct{ context.Context } //nolint:containedctx // it is one
+type overdue struct{ context.Context }
 
 func (overdue) Deadline() (time.Time, bool) { return time.Now().Add(-time.Second), true }
 

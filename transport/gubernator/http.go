@@ -80,11 +80,10 @@ func (s *Server) readAndDecide(w http.ResponseWriter, r *http.Request) (*pb.GetR
 		s.meter.CountUnchecked("bad-request", errBadBody)
 		return nil, err
 	}
-	ctx := r.Context()
 	if slices.ContainsFunc(in.GetRequests(), func(m *pb.RateLimitReq) bool { return hasBehavior(m, pb.Behavior_RESET_REMAINING) }) {
-		ctx = presence.OfHTTP(r)
+		return s.GetRateLimits(presence.OfHTTP(r), in)
 	}
-	return s.GetRateLimits(ctx, in)
+	return s.GetRateLimits(r.Context(), in)
 }
 
 // errBadBody is logged instead of the decoder's error, which may quote a key.

@@ -67,7 +67,7 @@ func TestSecondStartReplacesFallbackNode(t *testing.T) {
 	defer silent.Close()
 	c := noria.Config{Join: []string{silent.Addr().String()}, StartWait: 2 * time.Second, Logger: slog.New(slog.DiscardHandler)}
 	first, err := noria.Start(t.Context(), c)
-	defer first.Close()
+	t.Cleanup(func() { _ = first.Close() })
 	if !errors.Is(err, cluster.ErrNoSeed) {
 		t.Fatalf("Start = %v, want ErrNoSeed", err)
 	}

@@ -157,7 +157,7 @@ func TestStateDirsCanOverlap(t *testing.T) {
 	}
 	start(t, noria.Config{Join: join, StateDir: t.TempDir()})
 	again, err := noria.Start(context.WithoutCancel(t.Context()), blue)
-	defer again.Close()
+	t.Cleanup(func() { _ = again.Close() })
 	if err != nil || nameOf(again) != name {
 		t.Fatalf("Start = %v, want %s to start next to the other directory", err, name)
 	}

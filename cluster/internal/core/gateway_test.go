@@ -214,9 +214,9 @@ func TestGatewayHearsLateReply(t *testing.T) {
 func TestPollingSlowsWithGatewayCount(t *testing.T) {
 	g := newTestCluster(t, "a", "G").cores["G"]
 	g.SetPolling(true)
-	for nodes, want := range map[int64]time.Duration{2: 250, 250: 250, 500: 500, 1000: 1000, 5000: 1000} {
+	for nodes, want := range map[int64]int64{2: 250, 250: 250, 500: 500, 1000: 1000, 5000: 1000} {
 		g.counted.Store(nodes)
-		if got := g.heartbeatInterval(0); got != want*time.Millisecond {
+		if got := g.heartbeatInterval(0); got != time.Duration(want)*time.Millisecond {
 			t.Errorf("among %d nodes, a gateway polls every %v, want %d ms", nodes, got, want)
 		}
 	}

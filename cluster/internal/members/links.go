@@ -149,7 +149,7 @@ func (l *links) suspect(m *gossip.Member, hasDisconnected bool) {
 		k.isPending, k.hasDisconnected = true, k.hasDisconnected || hasDisconnected
 	case l.probes.relayer == nil, m.Gateway && len(l.byIncarnation) >= maxLinks:
 	case l.tasks.start(func(ctx context.Context) { l.monitor(ctx, inc) }):
-		l.byIncarnation[inc] = &link{route: route{hasDisconnected: hasDisconnected}, isPending: true, failedAt: time.Now()}
+		l.byIncarnation[inc] = &link{hasDisconnected: hasDisconnected, isPending: true, failedAt: time.Now()}
 	}
 }
 

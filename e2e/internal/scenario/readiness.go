@@ -1,6 +1,7 @@
 package scenario
 
 import (
+	"context"
 	"net/http"
 	"net/http/httptest"
 	"slices"
@@ -38,7 +39,7 @@ func (r *runner) probe(serving []*process) {
 		return
 	}
 	r.nextProbe = r.now() + probeInterval
-	request := httptest.NewRequest(http.MethodGet, "/readyz?strict", nil)
+	request := httptest.NewRequestWithContext(context.Background(), http.MethodGet, "/readyz?strict", nil)
 	for _, p := range serving {
 		response := httptest.NewRecorder()
 		p.admin.ServeHTTP(response, request)

@@ -58,7 +58,7 @@ func changeHandler[Q, A any](s router, change func(ctx context.Context, who stri
 		// a disconnect stops only the steps that could undo a later change
 		ctx, cancel := context.WithTimeout(protocol.OutliveCaller(presence.OfHTTP(r)), requestTimeout)
 		defer cancel()
-		a, err := change(ctx, sender.Name, q)
+		a, err := change(ctx, sender.Name, q) //nolint:contextcheck // OfHTTP derives it from r
 		s.respond(w, r, a, err)
 	}
 }
