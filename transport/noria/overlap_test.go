@@ -108,10 +108,16 @@ func TestLastInstanceClosesPromptly(t *testing.T) {
 	}
 }
 
+// joiningAt returns the Config of an instance with a small ring, which joins quickly.
+func joiningAt(seeds ...string) (c noria.Config) {
+	c.Join, c.Node.Ring.Partitions = seeds, 64
+	return c
+}
+
 // After each deployment, an instance that cannot take the seed's port itself joins through it.
 func TestSeedOutlivesOverlappingProcesses(t *testing.T) {
 	testtier.Realtime(t)
-	c := noria.Config{Join: []string{freeAddr(t)}}
+	c := joiningAt(freeAddr(t))
 	old := start(t, c)
 	takeFromHolder(t, old, "quota 1", "ann")
 	for range 2 {
@@ -120,7 +126,9 @@ func TestSeedOutlivesOverlappingProcesses(t *testing.T) {
 			t.Fatal(err)
 		}
 		old = next
-		remote := start(t, noria.Config{Join: c.Join, Listen: "127.0.0.1:0"})
+		elsewhere := c
+		elsewhere.Listen = "127.0.0.1:0"
+		remote := start(t, elsewhere)
 		if d := takeFromHolder(t, remote, "quota 1", "ann"); d.Allowed {
 			t.Errorf("the quota is full again: %+v", d)
 		}
@@ -133,13 +141,14 @@ func TestSeedOutlivesOverlappingProcesses(t *testing.T) {
 // Instances with one host name and process ID are like containers on the host's network.
 func TestGeneratedNamesAreUnique(t *testing.T) {
 	testtier.Realtime(t)
-	join := []string{freeAddr(t)}
+	c := joiningAt(freeAddr(t))
 	host, _ := os.Hostname()
-	if name := nameOf(start(t, noria.Config{Join: join})); name != host {
+	if name := nameOf(start(t, c)); name != host {
 		t.Errorf("the first instance is %s, want %s", name, host)
 	}
 	for _, listen := range []string{"", "", freeAddr(t)} {
-		if name := nameOf(start(t, noria.Config{Join: join, Listen: listen})); !strings.HasPrefix(name, host+"-") {
+		c.Listen = listen
+		if name := nameOf(start(t, c)); !strings.HasPrefix(name, host+"-") {
 			t.Errorf("with Listen %q, a later instance is %s, want %s with a suffix", listen, name, host)
 		}
 	}
@@ -148,14 +157,16 @@ func TestGeneratedNamesAreUnique(t *testing.T) {
 // Each directory is first used while nothing else runs, as by a release and its rollback.
 func TestStateDirsCanOverlap(t *testing.T) {
 	testtier.Realtime(t)
-	join := []string{freeAddr(t)}
-	blue := noria.Config{Join: join, StateDir: t.TempDir(), Logger: slog.New(slog.DiscardHandler)}
+	blue := joiningAt(freeAddr(t))
+	blue.StateDir, blue.Logger = t.TempDir(), slog.New(slog.DiscardHandler)
+	green := blue
+	green.StateDir = t.TempDir()
 	first := start(t, blue)
 	name := nameOf(first)
 	if err := first.Close(); err != nil {
 		t.Fatal(err)
 	}
-	start(t, noria.Config{Join: join, StateDir: t.TempDir()})
+	start(t, green)
 	again, err := noria.Start(context.WithoutCancel(t.Context()), blue)
 	t.Cleanup(func() { _ = again.Close() })
 	if err != nil || nameOf(again) != name {
