@@ -81,7 +81,7 @@ func (s *Server) readAndDecide(w http.ResponseWriter, r *http.Request) (*pb.GetR
 		return nil, err
 	}
 	if slices.ContainsFunc(in.GetRequests(), func(m *pb.RateLimitReq) bool { return hasBehavior(m, pb.Behavior_RESET_REMAINING) }) {
-		return s.GetRateLimits(presence.OfHTTP(r), in)
+		return s.GetRateLimits(presence.OfHTTP(r), in) //nolint:contextcheck // OfHTTP derives it from r
 	}
 	return s.GetRateLimits(r.Context(), in)
 }
