@@ -51,12 +51,30 @@ func (a Ancestry) Add(now bucket.Instant, added Ancestor) error {
 	return errors.Join(err, a.store.Replace(now, a.part, forgotten))
 }
 
-// Trim keeps only the count ancestors with the highest terms. Replicas learn of it from the next export.
-func (a Ancestry) Trim(count int) {
-	all := a.All()
-	for _, old := range all[min(len(all), count):] {
-		a.store.removeLineage(a.part, []string{encodeAncestor(old).Key})
+// HasLineageBeyond reports whether states has merge metadata that successor lacks, other than ancestors
+// that successor has no room for.
+func HasLineageBeyond(states, successor []State) bool {
+	theirs, terms := map[string]int64{}, []uint64(nil)
+	for _, st := range lineageIn(successor) {
+		theirs[st.Key] = st.Debt
+		if kindOf(st.Key) == kindAncestor {
+			terms = append(terms, decodeAncestor(st.Key, st.Debt).Term)
+		}
 	}
+	return slices.ContainsFunc(lineageIn(states), func(st State) bool {
+		isDisplaced := kindOf(st.Key) == kindAncestor && len(terms) >= maxAncestors && decodeAncestor(st.Key, st.Debt).Term < slices.Min(terms)
+		return st.Debt > theirs[st.Key] && !isDisplaced
+	})
+}
+
+// lineageIn returns the records that WithoutLineage removes.
+func lineageIn(states []State) (lineage []State) {
+	for i := range states {
+		if kindOf(states[i].Key).rules().scope == scopePartition {
+			lineage = append(lineage, states[i])
+		}
+	}
+	return lineage
 }
 
 // WithoutLineage removes the merge metadata from states, in place: the spend per diverged copy

@@ -157,13 +157,12 @@ func (c *Copy[T]) isConfirmedIn(o *Copy[T]) bool {
 // reports whether there were any. It drops nothing if c has lineage that successor lacks, because c
 // then includes a third copy's spend.
 func (c *Contents) dropSucceeded(successor []store.State, dropsWindows bool) bool {
+	if store.HasLineageBeyond(c.States, successor) {
+		return false
+	}
 	isSync, theirs := map[string]bool{}, map[string]store.State{}
 	for _, st := range successor {
 		theirs[st.Key] = st
-	}
-	ahead := slices.DeleteFunc(slices.Clone(c.States), func(st store.State) bool { return st.Debt <= theirs[st.Key].Debt })
-	if len(store.WithoutLineage(ahead)) < len(ahead) {
-		return false
 	}
 	isBlocked := map[string]bool{}
 	for _, r := range c.IDs {

@@ -321,3 +321,35 @@ func TestFencedCopyDropsSyncBlock(t *testing.T) {
 		}, expectKeys(t, "ban of async"))
 	}
 }
+
+// The successor's new ancestor displaces the oldest one, which is no sign of a third copy.
+func TestRolledBackSlotKeepsRetryAtSuccessorWithFullAncestry(t *testing.T) {
+	fenced := own(era1, Final)
+	fenced.WasFenced, fenced.Confirmed = true, 9
+	slot := bucket.Request{Key: "k", Limit: bucket.MustParseLimit("concurrency 1"), Cost: 1, ID: "ann", Reserve: time.Hour, Durability: bucket.Sync}
+	attempt := store.Attempt{Coordinator: 1, Number: 1}
+	withSlot := func(c testCopy) *Stored[uint64] {
+		s := newStore(t, 1).as(c)
+		for term := range uint64(4) {
+			s.AddAncestor(now, version{term + 1, 1})
+		}
+		if _, err := s.Store.TakeFor(now, []store.Item{{Request: &slot}}, attempt); err != nil {
+			t.Fatal(err)
+		}
+		return s
+	}
+	eachOrder(t, floor{}, func() (a, b *Stored[uint64]) {
+		a, b = withSlot(fenced), withSlot(replica(era2, 5, 9))
+		if err := a.Store.Cancel(now, 0, &slot, attempt); err != nil {
+			t.Fatal(err)
+		}
+		a.Store.FreezeChanged(0)
+		b.AddAncestor(now, version{era1, 9})
+		b.ReadAncestors()
+		return a, b
+	}, func(s *Stored[uint64]) {
+		if all := s.Export(now).Reserved; !slices.ContainsFunc(all, func(r store.Reserved) bool { return r.ID == slot.ID && !r.Canceled }) {
+			t.Errorf("the retry has lost its slot: %+v", all)
+		}
+	})
+}
