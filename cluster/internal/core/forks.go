@@ -135,19 +135,12 @@ func (n *Core) otherSide(now bucket.Instant) (f store.Fork) {
 }
 
 // beginFork is beginBranch for a partition that has all spend so far. side is the result of otherSide.
-// It keeps one ancestor for each open fork.
+// Earlier ancestors stay even without a fork: their holders may return with unconfirmed changes.
 func (n *Core) beginFork(now bucket.Instant, p int, term Term, side store.Fork) {
 	side.Parent = n.Store.BranchOf(p)
 	n.beginBranch(now, p, term)
-	if len(side.Others) == 0 {
-		return
-	}
-	forks := store.ForksOf(n.Store, p)
-	if _, isCold := n.Store.Cold(p); !isCold {
-		store.AncestryOf(n.Store, p).Trim(len(forks.All(now)))
-	}
 	side.Branch = n.Store.BranchOf(p)
-	if forks.Add(now, side) {
+	if len(side.Others) > 0 && store.ForksOf(n.Store, p).Add(now, side) {
 		n.watchForks(now, p)
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/noriahq/noria/bucket"
+	"github.com/noriahq/noria/bucket/store"
 	"github.com/noriahq/noria/ring"
 )
 
@@ -129,11 +130,31 @@ func TestCrashesLeaveNoMergeRecords(t *testing.T) {
 				c.expectSpend()
 			}
 			for p := range simPartitions {
-				if records := c.holderOf(p).Store.Export(c.now, p); len(records) > 4 {
-					t.Errorf("partition %d has %d records for one key", p, len(records))
+				s := c.holderOf(p).Store
+				if records := len(s.Export(c.now, p)) - len(store.AncestryOf(s, p).All()); records > 4 {
+					t.Errorf("partition %d has %d records for one key, besides its ancestors", p, records)
 				}
 			}
 		})
+	}
+}
+
+// A merge needs the ancestor to drop the unconfirmed changes of a holder that returns after a second fault.
+func TestAncestorsOutlastLaterFailovers(t *testing.T) {
+	c := startForkCluster(t, false, "a", "b")
+	c.crash("b")
+	first := make([][]store.Ancestor, simPartitions)
+	for p := range simPartitions {
+		first[p] = store.AncestryOf(c.holderOf(p).Store, p).All()
+	}
+	c.run("start", "b")
+	c.wait("12s")
+	c.crash("b")
+	for p := range simPartitions {
+		all := store.AncestryOf(c.holderOf(p).Store, p).All()
+		if slices.ContainsFunc(first[p], func(a store.Ancestor) bool { return !slices.Contains(all, a) }) {
+			t.Errorf("partition %d has the ancestors %v, want all of %v", p, all, first[p])
+		}
 	}
 }
 
