@@ -99,6 +99,28 @@ func TestLoneHolderConfirmsBeyondAnyReplica(t *testing.T) {
 	}
 }
 
+// A full replica has what its holder confirmed alone, so a branch of it replaces unconfirmed attempts.
+func TestFullReplicaHasLoneConfirmations(t *testing.T) {
+	s := &scenarioCluster{testCluster: newTestCluster(t), bug: noBug, hosts: map[ring.Member]*scenarioHost{}}
+	s.do("start", []string{"a"})
+	s.wait("6s")
+	a := s.cores["a"]
+	for p := range a.parts {
+		c := SyncChange{Partition: ring.Partition(p), Key: "k"}
+		if keeper, ok := c.Keeper(a); keeper != "" || !ok {
+			t.Fatalf("the keeper is %q, %t", keeper, ok)
+		}
+	}
+	s.do("start", []string{"b"})
+	s.wait("6s")
+	p := heldBy(a)
+	a.stopDeciding(s.now)
+	replica := s.cores["b"].parts[p].replica.get().Base()
+	if got := a.parts[p].frozen().get().Confirmed; got != replica.Seq {
+		t.Errorf("the copy was last confirmed by message %d, want the replica's %d", got, replica.Seq)
+	}
+}
+
 // A batch that is in flight when its holder is fenced still confirms its changes.
 func TestConfirmationAfterFencingCounts(t *testing.T) {
 	tc := newTestCluster(t, "a", "b")

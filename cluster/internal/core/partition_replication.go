@@ -21,7 +21,7 @@ type replication struct { //nolint:recvcheck // readers get a copy from sparse.g
 	isExpedited    bool   // the queued full replica is also in member.urgent
 	unconfirmed    int32  // parcels of changes in flight
 	changeSeq      uint64 // of the last replication message, or later if there are unsent changes
-	confirmedSeq   uint64 // of the last one that has confirmed a sync change; copies.Final if one needed none
+	confirmedSeq   uint64 // of the last one that has confirmed a sync change; copies.Final while no replica has one
 
 	heirSeq  uint64 // the full replica that the heir has
 	fillSeq  uint64 // the one in flight, or 0
@@ -82,6 +82,12 @@ func (r *replication) onFillAcked() bool {
 
 // setHeir records that m has the full replica that was in flight.
 func (r *replication) setHeir(m *member) {
+	if r.confirmedSeq == copies.Final { // m has what this node confirmed alone
+		r.confirmedSeq = max(r.fillSeq, r.changeSeq)
+		if r.formerHeir != nil { // it lacks that, but may have the last message
+			r.confirmedSeq++
+		}
+	}
 	r.heir, r.formerHeir, r.heirSeq, r.heirMissedSome, r.isResumed = m, nil, r.fillSeq, false, false
 }
 
