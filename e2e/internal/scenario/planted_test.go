@@ -45,7 +45,7 @@ var plantedBugs = map[string][]edit{
 		{"cluster/internal/driver/outage.go", "max(start, o.fencedAt)", "start"},
 	},
 	"branch-never-ends": {
-		{"cluster/internal/core/forks.go", "if len(side.Others) == 0 {", "if true {"},
+		{"cluster/internal/core/forks.go", "if len(side.Others) > 0 && ", "if false && "},
 	},
 	"gateway-counts-voters": {
 		{"cluster/internal/driver/standings.go", "hasReported && r.standing == core.Unreported", "hasReported"},
