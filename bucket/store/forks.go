@@ -7,13 +7,13 @@ import (
 	"github.com/noriahq/noria/bucket"
 )
 
-// MaxForkOthers bounds Fork.Others.
-const MaxForkOthers = (bucket.MaxKey - forkPrefixLen) / processLen
+// maxForkOthers bounds Fork.Others.
+const maxForkOthers = (bucket.MaxKey - forkPrefixLen) / processLen
 
 // A Fork says why a branch began, so that any later holder can tell when it may end: see Store.Branch.
 type Fork struct {
 	Branch, Parent uint64    // Parent is the branch that it started from
-	Others         []Process // those that may have another copy; 1 to MaxForkOthers
+	Others         []Process // those that may have another copy; 1 to maxForkOthers
 
 	// Deadline is the caller's time at which the branch may end without news of Others, because they
 	// have left Parent too. It is less than MaxQuota-1, and 0 if they may spend on Parent.
@@ -74,6 +74,9 @@ func lastBranchIn(states []State) uint64 {
 // Add records f after Store.Branch, and reports whether it has. It does not if no share depends on f.
 // It keeps the newest maxShares forks.
 func (fs Forks) Add(now bucket.Instant, f Fork) bool {
+	if len(f.Others) > maxForkOthers {
+		return false
+	}
 	s := fs.store
 	if f.Parent == 0 || f.Branch <= f.Parent || len(s.exportKinds(now, fs.part, kindShare)) == 0 {
 		return false

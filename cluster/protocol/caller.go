@@ -20,7 +20,8 @@ var ErrCallerGone = fmt.Errorf("%w: the client closed its connection; keep it op
 type callerProbeKey struct{}
 
 // WithCallerProbe returns a context for which ConfirmCaller calls probe. The probe returns an error if the caller
-// left before it was called. It may block until its context ends.
+// left before it was called. It may block until its context ends. A nil probe removes
+// that of ctx, for work that has no caller.
 func WithCallerProbe(ctx context.Context, probe func(context.Context) error) context.Context {
 	return context.WithValue(ctx, callerProbeKey{}, probe)
 }
@@ -28,11 +29,6 @@ func WithCallerProbe(ctx context.Context, probe func(context.Context) error) con
 // OutliveCaller is context.WithoutCancel, except that ConfirmCaller still fails once the caller of ctx has left.
 func OutliveCaller(ctx context.Context) context.Context {
 	return WithCallerProbe(context.WithoutCancel(ctx), func(context.Context) error { return ConfirmCaller(ctx) })
-}
-
-// DetachCaller is context.WithoutCancel for work that has no caller, so that ConfirmCaller succeeds.
-func DetachCaller(ctx context.Context) context.Context {
-	return WithCallerProbe(context.WithoutCancel(ctx), nil)
 }
 
 // ConfirmCaller returns nil if the caller of ctx still waited when ConfirmCaller was called. Otherwise it

@@ -33,7 +33,7 @@ func TestConfirm(t *testing.T) {
 	check(overdue{t.Context()}, "overdue", context.DeadlineExceeded)
 	check(gone, "gone", ErrCallerGone)
 	check(OutliveCaller(canceled), "outlived", context.Canceled)
-	check(DetachCaller(OutliveCaller(gone)), "detached", nil)
+	check(WithCallerProbe(OutliveCaller(gone), nil), "detached", nil)
 	if OutliveCaller(canceled).Err() != nil {
 		t.Error("OutliveCaller passes on the cancellation")
 	}

@@ -111,7 +111,7 @@ func nameHash(id ring.Member) uint32 { return uint32(xxhash.Sum64String(string(i
 func (n *Core) otherSide(now bucket.Instant) (f store.Fork) {
 	ids := slices.Concat(sortedKeys(n.minority.dropped), idsOf(n.voters.Absent(now)))
 	slices.Sort(ids)
-	if ids = slices.Compact(ids); n.saved.isPersistent || len(ids) == 0 || len(ids) > store.MaxForkOthers {
+	if ids = slices.Compact(ids); n.saved.isPersistent || len(ids) == 0 {
 		return f
 	}
 	var theirs []quorum.Incarnation

@@ -147,7 +147,7 @@ func (a *adjustment) run(ctx context.Context, service *Service, s *step) (Change
 	}
 	if !isConfirmed {
 		if err = a.apply(ctx, service.config.Node); err == nil {
-			_, err = service.config.Node.Amend(protocol.DetachCaller(ctx), func(now time.Time, _ ledger.View) (ledger.Amendment, error) {
+			_, err = service.config.Node.Amend(protocol.WithCallerProbe(context.WithoutCancel(ctx), nil), func(now time.Time, _ ledger.View) (ledger.Amendment, error) {
 				return a.amendment(now, a.amount+confirmedMark), nil
 			})
 		}

@@ -69,7 +69,7 @@ func (s *Service) recordAbandoned(ctx context.Context, who string, steps []step)
 		}
 	}
 	// The node logs a ledger that it cannot write, and nobody else is left to tell.
-	_, _ = s.amend(protocol.DetachCaller(ctx), who, func(time.Time, ledger.View) (ledger.Amendment, error) { return a, nil })
+	_, _ = s.amend(protocol.WithCallerProbe(context.WithoutCancel(ctx), nil), who, func(time.Time, ledger.View) (ledger.Amendment, error) { return a, nil })
 }
 
 func withChangeNumber(err error, i, changes int) error {

@@ -201,7 +201,7 @@ func (g *Guard) audit(ctx context.Context, key, action, after string, do func() 
 	err := do()
 	if err != nil && protocol.ConfirmCaller(ctx) != nil {
 		r.After = ledger.Abandoned
-		return errors.Join(err, g.record(protocol.DetachCaller(ctx), r))
+		return errors.Join(err, g.record(protocol.WithCallerProbe(context.WithoutCancel(ctx), nil), r))
 	}
 	return err
 }
